@@ -104,6 +104,8 @@ pub enum MemberVerifier {
 pub struct TicketVerifier {
     /// The keytab file.
     pub keytab: PathBuf,
+    /// The file that records the tokens that have been used.
+    pub replay_cache: PathBuf,
     /// `kerberos.canonicalizeHostNames`: principals use canonical host names, which may differ from those in the member
     /// list.
     pub is_canonical: bool,

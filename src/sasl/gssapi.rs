@@ -11,10 +11,17 @@
 //!
 //! The server ignores the requested identity and uses the ticket's principal. Our client requests no other identity. It
 //! also does not ask for mutual authentication, because only a server that could decrypt the ticket can sign the offer.
+//!
+//! A recorded exchange would therefore succeed again. The library prevents that with the *replay cache*, a file that
+//! has a hash of each first token for as long as its timestamp is valid.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::net::{IpAddr, ToSocketAddrs};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::sys::{Context, Credentials, GssError};
 
@@ -24,6 +31,8 @@ const OFFER: [u8; 4] = [1, 1, 0, 0];
 const HOST_PLACEHOLDER: &str = "_HOST";
 /// The bit for "no security layer" in the first byte of an offer or a choice.
 const NO_SECURITY_LAYER: u8 = 1;
+/// The disk space that is reserved for a replay cache. An entry takes 16 bytes, and is reused after five minutes.
+const REPLAY_CACHE_BYTES: u64 = 1 << 20;
 
 /// The Kerberos service principal of the servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -162,7 +171,21 @@ pub enum GssStep {
 /// # Errors
 /// If it cannot.
 pub fn check(keytab: &Path) -> Result<(), GssError> {
-    Credentials::of_keytab(keytab).map(drop)
+    let unused_cache = Path::new("/dev/null");
+    Credentials::of_keytab(keytab, unused_cache).map(drop)
+}
+
+/// Creates a missing replay cache with space for its entries, so that logins continue when the disk fills up.
+fn reserve(replay_cache: &Path) {
+    // If either call fails, the library takes space when it needs it, and reports any error.
+    let created = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(replay_cache);
+    if let Ok(file) = created {
+        let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, REPLAY_CACHE_BYTES);
+    }
 }
 
 impl Exchange {
@@ -170,18 +193,19 @@ impl Exchange {
     ///
     /// # Errors
     /// If authentication fails.
-    pub fn step(&mut self, keytab: &Path, token: &[u8]) -> Result<GssStep, GssError> {
+    pub fn step(&mut self, keytab: &Path, replay_cache: &Path, token: &[u8]) -> Result<GssStep, GssError> {
         match self.stage {
-            Stage::AwaitingTicket => self.accept_ticket(keytab, token),
+            Stage::AwaitingTicket => self.accept_ticket(keytab, replay_cache, token),
             Stage::ProofSent => self.offer(),
             Stage::OfferSent => self.accept_choice(token),
         }
     }
 
     /// Verifies the client's ticket, and returns the server's proof. If the client wants none, the offer follows.
-    fn accept_ticket(&mut self, keytab: &Path, token: &[u8]) -> Result<GssStep, GssError> {
+    fn accept_ticket(&mut self, keytab: &Path, replay_cache: &Path, token: &[u8]) -> Result<GssStep, GssError> {
+        reserve(replay_cache);
         // Read the keytab each time, because it may have been replaced.
-        let credentials = Credentials::of_keytab(keytab)?;
+        let credentials = Credentials::of_keytab(keytab, replay_cache)?;
         let (proof, is_complete) = self.context.accept(&credentials, token)?;
         drop(credentials);
 

@@ -128,8 +128,11 @@ fn verifier(settings: &mut Settings, logins: &LoginFile, section: Section) -> Me
         Section::Kerberos(options) => {
             let keytab = keytab(&options);
             check_keytab(settings, logins, SERVER_CONTEXT, &keytab);
+            // A member's zoo.cfg is rejected if it has no dataDir.
+            let data_dir = settings.text_if_set("dataDir").unwrap_or_default();
             MemberVerifier::Tickets(TicketVerifier {
                 keytab,
+                replay_cache: crate::kerberos::replay_cache(Path::new(&*data_dir)),
                 is_canonical: canonicalizes_host_names(settings),
             })
         }

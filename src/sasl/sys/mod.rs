@@ -5,7 +5,7 @@
 //! crate would require the library's headers for every build, and the library itself for every start.
 #![expect(unsafe_code, reason = "the library is written in C")]
 
-use std::ffi::{CStr, CString, OsStr, c_char, c_int, c_void};
+use std::ffi::{CStr, CString, OsStr, OsString, c_char, c_int, c_void};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -222,12 +222,15 @@ pub struct Credentials(Handle);
 unsafe impl Send for Credentials {}
 
 impl Credentials {
-    /// Acquires a server's credentials from a keytab.
+    /// Acquires a server's credentials from a keytab. The library opens `replay_cache` only when it accepts a ticket.
     ///
     /// # Errors
-    /// If the file is missing or has no key, or the library cannot be loaded.
-    pub fn of_keytab(keytab: &Path) -> Result<Credentials, GssError> {
-        Credentials::acquire(None, GSS_C_ACCEPT, &[(c"keytab", keytab.as_os_str())])
+    /// If the keytab is missing or has no key, or the library cannot be loaded or is older than version 1.18.
+    pub fn of_keytab(keytab: &Path, replay_cache: &Path) -> Result<Credentials, GssError> {
+        let mut cache_name = OsString::from("file2:");
+        cache_name.push(replay_cache);
+        let store = [(c"keytab", keytab.as_os_str()), (c"rcache", cache_name.as_os_str())];
+        Credentials::acquire(None, GSS_C_ACCEPT, &store)
     }
 
     /// Acquires a client's credentials for `principal`, or for the first principal in the store. `store` locates the

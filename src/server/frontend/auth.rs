@@ -142,6 +142,7 @@ impl Authenticator {
                     exchange,
                     token: token.to_vec(),
                     keytab,
+                    replay_cache: config::kerberos::replay_cache(&client.context.settings.config.local.data_dir),
                     names: sasl.names.clone(),
                 });
                 Some(ReaderAction::Wait)

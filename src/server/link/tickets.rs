@@ -74,7 +74,9 @@ fn verify_token(
     verifier: &TicketVerifier,
     hosts: &[Box<str>],
 ) -> Result<GssStep, LinkError> {
-    let step = exchange.step(&verifier.keytab, token).map_err(LinkError::other)?;
+    let step = exchange
+        .step(&verifier.keytab, &verifier.replay_cache, token)
+        .map_err(LinkError::other)?;
     if let GssStep::Authenticated(peer) = &step
         && !is_principal_of(peer, hosts, verifier.is_canonical)
     {

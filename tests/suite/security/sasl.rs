@@ -2,6 +2,7 @@
 //! from a real ZooKeeper with the same files. `members` covers authentication between members.
 
 mod members;
+mod replays;
 
 use std::fs;
 use std::process::Command;

@@ -25,6 +25,8 @@ pub struct VerifyRequest {
     pub token: Vec<u8>,
     /// The keytab that decrypts tickets.
     pub keytab: PathBuf,
+    /// The file that records the tokens that have been used.
+    pub replay_cache: PathBuf,
     /// The rules that map principals to user names.
     pub names: PrincipalMapping,
 }
@@ -75,7 +77,7 @@ impl KerberosVerifier {
 
 /// Advances a client's exchange by its token. It blocks, so an executor must not call it.
 fn verify(mut task: VerifyRequest) -> VerifyResult {
-    let step = match task.exchange.step(&task.keytab, &task.token) {
+    let step = match task.exchange.step(&task.keytab, &task.replay_cache, &task.token) {
         Ok(GssStep::Challenge(token)) => SaslStep::Challenge(Some(token)),
         Ok(GssStep::Authenticated(principal)) => match task.names.identity(&principal) {
             Some(user) => SaslStep::Authenticated { user, token: None },

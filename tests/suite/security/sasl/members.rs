@@ -83,7 +83,7 @@ fn replace_leader_repeatedly(ensemble: &mut Ensemble) {
 
 /// Adds the settings that make a member require Kerberos from the others, and authenticate as `principal` with
 /// `keytab`.
-fn with_tickets(settings: Settings, realm: &Realm, principal: &str, keytab: &str) -> Settings {
+pub(super) fn with_tickets(settings: Settings, realm: &Realm, principal: &str, keytab: &str) -> Settings {
     realm.keytab(principal, keytab);
     let file = realm.path(&format!("{keytab}.conf"));
     let sections = ["QuorumServer", "QuorumLearner"].map(|name| ticket_section(name, realm, principal, keytab));
