@@ -134,13 +134,12 @@ fn unit(service: &Service, affinity: &str) -> String {
             .iter()
             .any(|place| used.iter().any(|path| path.starts_with(place)))
     };
-    // The strict values of `ProtectHome=` and `PrivateTmp=` would hide paths that the service needs.
+    // The strict value of `ProtectHome=` would hide paths that the service needs.
     let protect_home = if uses_any(&["/home", "/root", "/run/user"]) {
         "read-only"
     } else {
         "yes"
     };
-    let private_tmp = if uses_any(&["/tmp", "/var/tmp"]) { "no" } else { "yes" };
 
     let directories: Vec<String> = service.directories.iter().map(|path| systemd::path(path)).collect();
     let writable: Vec<String> = writable.into_iter().map(systemd::optional_path).collect();
@@ -153,7 +152,6 @@ fn unit(service: &Service, affinity: &str) -> String {
         ("@affinity@", affinity.to_owned()),
         ("@writable@", writable.join(" ")),
         ("@home@", protect_home.to_owned()),
-        ("@tmp@", private_tmp.to_owned()),
     ];
     fill_template(include_str!("profiles/ringkeeper.service"), &values)
 }
@@ -290,19 +288,14 @@ mod tests {
     }
 
     #[test]
-    fn home_and_temporary_directories_stay_accessible_if_used() {
+    fn home_directories_stay_accessible_if_used() {
         let service = Service {
             program: PathBuf::from("/run/user/1/ringkeeper"),
-            folder: PathBuf::from("/tmp"),
             ..service()
         };
         let [.., unit] = files(&service, &Setup::default(), &Machine::uniform(2));
 
-        assert!(
-            unit.text.contains("\nProtectHome=read-only\nPrivateTmp=no\n"),
-            "{}",
-            unit.text
-        );
+        assert!(unit.text.contains("\nProtectHome=read-only\n"), "{}", unit.text);
     }
 
     #[test]

@@ -18,6 +18,8 @@ use crate::shell::quoted;
 const ROOT_UID: u32 = 0;
 /// How many levels of the server's directory are checked: its own entries, and those of its subdirectories.
 const CHECKED_DEPTH: u32 = 2;
+/// The directories that a host empties at a reboot, or from time to time.
+const TEMPORARY: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
 
 /// A directory that the server needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +103,10 @@ impl DirectoryProblem {
                 "configure another directory; to check the permissions: ls -ld {}",
                 quoted(path)
             ),
+            DirectoryProblem::NotWritable(_, Errno::ROFS) if directory.is_temporary() => {
+                "the host deletes the files there; configure a lasting directory, such as /var/lib/ringkeeper"
+                    .to_owned()
+            }
             DirectoryProblem::NotWritable(path, Errno::ROFS) => format!(
                 "under systemd, allow the service to write there (ReadWritePaths= in sudo systemctl edit ringkeeper); \
                  otherwise check whether it was mounted read-only or became so after an error: findmnt --target {} && \
@@ -129,6 +135,12 @@ impl Directory {
         } else {
             create_command(&self.configured, owner)
         }
+    }
+
+    /// Returns whether the configured directory is one of the host's temporary ones, or directly in one.
+    fn is_temporary(&self) -> bool {
+        let mut own_and_parent = self.configured.ancestors().take(2);
+        own_and_parent.any(|path| TEMPORARY.iter().any(|place| path == Path::new(place)))
     }
 
     /// Describes a problem with `path`. If `path` is a parent, first explains that the directory cannot be created.

@@ -42,6 +42,26 @@ impl Unit {
         Unit { text }
     }
 
+    /// Reads the unit that the packages install. `folder` receives their files.
+    fn packaged(folder: &Path) -> Unit {
+        ringkeeper(&["package-files"], Some(folder)).expect_success("package-files");
+        let path = folder.join("usr/lib/systemd/system/ringkeeper.service");
+        let text = fs::read_to_string(path).expect("the file was written");
+        Unit { text }
+    }
+
+    /// Returns a namespace in which the temporary directory `place` is mounted as systemd mounts it for this unit.
+    fn mount(&self, place: &str) -> Namespace {
+        let has = |key, expected| self.values(key).any(|value| value.trim_start_matches('-') == expected);
+        let is_device = place.starts_with("/dev/");
+        let is_private = has("PrivateTmp", "yes") && !is_device;
+        let is_protected = has("ProtectSystem", "strict") && !is_device;
+        let is_read_only = !is_private && (is_protected || has("ReadOnlyPaths", place));
+        let options = if is_read_only { "ro" } else { "rw" };
+        let script = format!("mount --bind -o {options} {place} {place}");
+        Namespace::hold(namespace::Kind::Mount, &script, &[])
+    }
+
     /// Returns the value of each line that sets `key`.
     fn values(&self, key: &str) -> impl Iterator<Item = &str> {
         self.text
@@ -159,6 +179,41 @@ fn a_reload_fails_if_the_file_is_invalid() {
     let refused = unit.run("ExecReload", server.process_id());
     assert_exit(&refused, exit_code::USAGE, "tickTime");
     server.wait_for_log("keeping the current settings");
+}
+
+/// ZooKeeper's sample has `dataDir=/tmp/zookeeper`. The service wrote that to a private /tmp, which each stop deleted.
+#[test]
+#[ignore = "needs root"]
+fn the_packaged_service_refuses_to_keep_files_in_a_temporary_directory() {
+    let folder = TempDir::with_prefix_in("ringkeeper-test-", env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let unit = Unit::packaged(folder.path());
+    let zoo_cfg = folder.path().join("zoo.cfg");
+    let port = free_address().port();
+    let lasting = format!(
+        "clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\ndataDir={}/data",
+        folder.path().display()
+    );
+
+    for place in ["/tmp", "/var/tmp", "/dev/shm"] {
+        let service = unit.mount(place);
+        let advice = "configure a lasting directory";
+        let audit_file = Path::new(place).join("audit");
+        let cases = [
+            (format!("dataDir={place}/zookeeper"), advice),
+            (format!("dataLogDir={place}/zookeeper"), advice),
+            (audit_lines(&audit_file), "cannot open the audit log"),
+        ];
+        for (lines, error) in cases {
+            fs::write(&zoo_cfg, format!("{lasting}\n{lines}\n")).unwrap();
+            // The check comes first, because a server that starts would not exit.
+            for subcommand in ["check-config", "server"] {
+                let mut command = Command::new(binary());
+                command.arg(subcommand).arg(&zoo_cfg);
+                assert_failed(&run(&mut service.inside(&command), LIMIT), error);
+            }
+        }
+    }
+    assert_eq!(unit.values("RemoveIPC").count(), 0, "it deletes the files in /dev/shm");
 }
 
 /// The stream that `JOURNAL_STREAM` names.
