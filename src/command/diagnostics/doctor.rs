@@ -4,7 +4,9 @@
 //! it states why, and the others are still written.
 
 use std::fmt::Display;
+use std::io::Write as _;
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{fs, io};
@@ -66,7 +68,15 @@ pub fn run(arguments: &Arguments, version: &str) -> ExitCode {
     }
 
     let path = arguments.output.display();
-    let written = fs::write(&arguments.output, text);
+    // The report has settings from files that may be private.
+    let mut options = fs::File::options();
+    let file = options
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&arguments.output);
+    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     if written.is_ok() {
         outln!("written to {path}");
     }
