@@ -413,7 +413,8 @@ if lacks_configuration; then
     # An unchanged file is not written again, because the volume may be full.
     if [ "$(write_configuration)" != "$(cat "$configuration" 2>/dev/null)" ]; then
         # Write atomically. Otherwise the next start could mistake a partial file for the operator's configuration.
-        touch "$configuration.new" || fail "make ${configuration%/*} writable for user $(id -u)"
+        # Only the server's user may read it, because ZOO_CFG_EXTRA may contain passwords.
+        (umask 077 && rm -f "$configuration.new" && touch "$configuration.new") || fail "make ${configuration%/*} writable for user $(id -u)"
         write_configuration >"$configuration.new"
         mv -f "$configuration.new" "$configuration"
     fi

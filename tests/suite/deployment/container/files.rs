@@ -94,6 +94,9 @@ fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
     assert!(configuration("200", &SERVER).contains("tickTime=200\n"));
     assert!(configuration("300", &["zkServer.sh", "start-foreground", "zoo.cfg"]).contains("tickTime=300\n"));
 
+    let generated = container.path("data/generated-conf/zoo.cfg");
+    assert_eq!(generated.metadata().unwrap().mode() & 0o777, 0o600);
+
     let inode = || container.path("data/generated-conf/zoo.cfg").metadata().unwrap().ino();
     let before = inode();
     configuration("300", &SERVER);
