@@ -16,6 +16,7 @@
 //! - Copy-on-write file systems always use a separate write and sync. On a full disk, a store into a map would kill the
 //!   process, and a combined write and sync could not be retried.
 
+mod direct;
 mod file;
 mod quota;
 mod space;

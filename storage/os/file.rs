@@ -14,9 +14,10 @@ use std::time::Duration;
 use std::{fs, io, mem};
 
 use runtime::file::{DroppedOnThread, File};
-use rustix::fs::{AtFlags, FallocateFlags, OFlags, StatxFlags, fallocate, fcntl_setfl, statx};
+use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use rustix::io::Errno;
 
+use super::direct::ignores_direct_flag;
 use super::{OsDisk, quota, space};
 use crate::disk::{BLOCK, DiskFile, Strategy, Wait, block_up, write_zeros};
 use crate::error::is_no_space;
@@ -423,16 +424,6 @@ impl AsMut<[u8]> for OsBuffer {
     fn as_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.aligned.clone()]
     }
-}
-
-/// Returns whether the file system accepts O_DIRECT for `file` but uses the page cache, as ext4 does with `data=journal`.
-/// Linux reports that from 6.1 on.
-fn ignores_direct_flag(file: &fs::File) -> bool {
-    let Ok(status) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN) else {
-        return false;
-    };
-    let is_reported = StatxFlags::from_bits_retain(status.stx_mask).contains(StatxFlags::DIOALIGN);
-    is_reported && status.stx_dio_offset_align == 0
 }
 
 /// Returns whether a strategy opens its files with O_DIRECT.
