@@ -53,8 +53,8 @@ use space::SpaceTracker;
 const RECLAIM_STEP_BYTES: u64 = 512 << 10;
 const RECLAIM_INTERVAL: Duration = Duration::from_micros(1_250);
 
-/// The permissions of a new file: its owner may write it, and its group may read it.
-const FILE_MODE: u32 = 0o640;
+/// The permissions of a new file: only its owner has access, because it may hold data that an ACL protects.
+const FILE_MODE: u32 = 0o600;
 
 /// The operating system's file system.
 #[derive(Clone, Default)]
@@ -251,7 +251,9 @@ impl Disk for OsDisk {
             let path = path.to_owned();
             let text = text.to_owned();
             unblock(move || {
-                let mut file = fs::File::create(path)?;
+                let mut options = fs::OpenOptions::new();
+                options.write(true).create(true).truncate(true).mode(FILE_MODE);
+                let mut file = options.open(path)?;
                 file.write_all(text.as_bytes())?;
                 Ok(file)
             })

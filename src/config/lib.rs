@@ -14,6 +14,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+mod access;
 mod added;
 mod admin;
 mod aliases;

@@ -5,7 +5,7 @@
 //!
 //! Invariant: each file is replaced atomically, by writing a temporary file, syncing it and renaming it. Older lists
 //! are kept, and the zoo.cfg from before the first change is kept as `<zoo.cfg>.bak`. Comments and line order are
-//! preserved.
+//! preserved. No file is more open than the one that it replaces or copies.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use user_file::properties;
 
+use crate::access::create_like;
 use crate::members::FAMILIES;
 
 /// The key in zoo.cfg that names the list's file.
@@ -62,19 +63,27 @@ pub fn rewrite(file: &Path, text: &str, ports: ClientPorts) -> io::Result<PathBu
     let (members, version) = text.rsplit_once("version=").ok_or(io::ErrorKind::InvalidInput)?;
     let mut members: Vec<&str> = members.lines().collect();
     members.sort_unstable();
-    let list = with_suffix(file, &format!(".dynamic.{version}"));
-    replace(&list, members.join("\n").as_bytes())?;
-
     let old = fs::read(file)?;
+    let list = with_suffix(file, &format!(".dynamic.{version}"));
+    let list_source = previous_list(&old).unwrap_or_else(|| file.to_owned());
+    replace(&list, members.join("\n").as_bytes(), &list_source)?;
+
     let new = pointing_to(&list, &old, ports)?;
     if new != old {
         let backup = with_suffix(file, ".bak");
         if !backup.exists() {
-            replace(&backup, &old)?;
+            replace(&backup, &old, file)?;
         }
-        replace(file, &new)?;
+        replace(file, &new, file)?;
     }
     Ok(list)
+}
+
+/// Returns the list to which the zoo.cfg `old` points, if that file exists.
+fn previous_list(old: &[u8]) -> Option<PathBuf> {
+    let properties = properties::parse(old).ok()?;
+    let pointer = properties.iter().rfind(|property| property.key == POINTER)?;
+    Some(PathBuf::from(pointer.value.trim())).filter(|path| path.exists())
 }
 
 /// Returns the zoo.cfg `old` with a pointer to `list`, instead of the settings that the list replaces.
@@ -124,10 +133,14 @@ fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Creates or replaces a file, atomically and durably.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Creates or replaces a file, atomically and durably. It gets the permissions of `source`.
+fn replace(path: &Path, bytes: &[u8], source: &Path) -> io::Result<()> {
     let new = with_suffix(path, ".tmp");
-    let mut file = File::create(&new)?;
+    // A crash may have left one, with other permissions.
+    if new.exists() {
+        fs::remove_file(&new)?;
+    }
+    let mut file = create_like(&new, source)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&new, path)?;
@@ -141,6 +154,8 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
     use super::*;
 
     const LISTED: ClientPorts = ClientPorts {
@@ -179,6 +194,48 @@ mod tests {
             old,
             "the backup is from before the first change"
         );
+    }
+
+    fn write_with_mode(path: &Path, text: &str, mode: u32) {
+        fs::write(path, text).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn mode_of(path: &Path) -> u32 {
+        path.metadata().unwrap().permissions().mode() & 0o777
+    }
+
+    #[test]
+    fn each_file_gets_the_mode_of_its_source() {
+        for (file_mode, list_mode) in [(0o600, 0o644), (0o640, 0o640), (0o644, 0o600)] {
+            let dir = tempfile::tempdir().unwrap();
+            let file = dir.path().join("zoo.cfg");
+            let old_list = dir.path().join("members");
+            write_with_mode(&file, &format!("{POINTER}={}", old_list.display()), file_mode);
+            write_with_mode(&old_list, "", list_mode);
+            write_with_mode(&with_suffix(&file, ".tmp"), "left by a crash", 0o666);
+
+            let list = rewrite(&file, LIST, LISTED).unwrap();
+
+            assert_eq!(mode_of(&file), file_mode);
+            assert_eq!(mode_of(&with_suffix(&file, ".bak")), file_mode);
+            assert_eq!(mode_of(&list), list_mode);
+        }
+    }
+
+    #[test]
+    fn the_copies_of_a_linked_file_are_private() {
+        let dir = tempfile::tempdir().unwrap();
+        let protected = tempfile::tempdir().unwrap();
+        let file = dir.path().join("zoo.cfg");
+        let target = protected.path().join("zoo.cfg");
+        write_with_mode(&target, "superDigest=super:secret", 0o644);
+        symlink(&target, &file).unwrap();
+
+        rewrite(&file, LIST, LISTED).unwrap();
+
+        assert_eq!(mode_of(&file), 0o600);
+        assert_eq!(mode_of(&with_suffix(&file, ".bak")), 0o600);
     }
 
     #[test]

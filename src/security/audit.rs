@@ -9,6 +9,7 @@
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -197,12 +198,12 @@ impl AuditBatch {
     }
 }
 
-/// Opens the audit file, or reopens it after rotation.
+/// Opens the audit file, or reopens it after rotation. A new file is private, because it names protected znodes.
 ///
 /// # Errors
 /// The file cannot be opened. Lines then still go to the previous file.
 pub fn open(path: &Path) -> io::Result<()> {
-    let new = OpenOptions::new().append(true).create(true).open(path)?;
+    let new = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
     *FILE.lock().unwrap_or_else(PoisonError::into_inner) = Some((new, path.to_owned()));
     Ok(())
 }

@@ -3,6 +3,7 @@
 mod chart;
 mod config_files;
 pub mod container;
+mod file_modes;
 mod kubernetes;
 mod package;
 mod sandboxed;

@@ -11,7 +11,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -215,7 +215,7 @@ fn write_snapshot(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     let path = dir.join(format!("{SNAPSHOT}.{:x}", tree.last_zxid().to_u64()));
     // The temporary name must not start with `snapshot.`, or ZooKeeper would load it.
     let unfinished = dir.join("exporting");
-    let mut file = SnapshotFile::begin(BufWriter::new(File::create(&unfinished)?))?;
+    let mut file = SnapshotFile::begin(BufWriter::new(create_private(&unfinished)?))?;
 
     let (head, mut body) = SnapshotBody::begin(tree);
     while let Some(bytes) = body.next_slice() {
@@ -235,6 +235,14 @@ fn write_snapshot(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     write_marker(dir)?;
     File::open(dir)?.sync_all()?;
     Ok(path)
+}
+
+/// Creates a file that only its owner may read. One that an interrupted export has left may be more open.
+fn create_private(path: &Path) -> io::Result<File> {
+    if path.exists() {
+        fs::remove_file(path)?;
+    }
+    File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
 fn write_synced(path: &Path, text: &str) -> io::Result<()> {
