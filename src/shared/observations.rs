@@ -3,6 +3,7 @@
 //! Invariant: no decision about a member's data or its ensemble depends on these values.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// Observations and hints that are not ordered with the messages between roles.
 #[derive(Debug, Default)]
@@ -11,6 +12,7 @@ pub struct Observations {
     replica_ticks: AtomicU64,
     has_proxy: AtomicBool,
     has_left_ensemble: AtomicBool,
+    wait: Mutex<Option<String>>,
 }
 
 impl Observations {
@@ -22,6 +24,16 @@ impl Observations {
     /// Publishes that this member has been found damaged, or has healed.
     pub fn set_damaged(&self, is_damaged: bool) {
         self.is_damaged.store(is_damaged, Ordering::Relaxed);
+    }
+
+    /// Returns what this member waits for because it has no data, with the next step.
+    pub fn wait(&self) -> Option<String> {
+        self.wait.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Publishes the text for [`wait`](Observations::wait).
+    pub fn set_wait(&self, wait: Option<String>) {
+        *self.wait.lock().unwrap_or_else(PoisonError::into_inner) = wait;
     }
 
     /// Returns how many times the replica has run its timers. When the count stops rising, the frontends know

@@ -160,6 +160,9 @@ impl<'a> Reporter<'a> {
         {
             text.push_str(&status::text::refusal_line(obstacle));
         }
+        if let Some(wait) = shared.observations.wait() {
+            text.push_str(&format!("Warning: {wait}\n"));
+        }
         text
     }
 
