@@ -13,6 +13,13 @@ use zab::vote::{NOTIFICATION_VERSION, Notification, PeerState, Vote};
 
 /// The capability bit of a server that has data. Only Ringkeeper sends the capabilities field at all.
 const HAS_DATA: i32 = 1;
+/// The capability bit of a member that delivers the token of an address query.
+const DELIVERS_TOKENS: i32 = 8;
+
+/// The top byte of a *token*, the random server id under which a server without data checks its address. A server keeps
+/// only the incoming connections of larger ids, so a token must exceed the ids of the members.
+const TOKEN_MARK: u64 = 0x7e;
+const TOKEN_MARK_SHIFT: u32 = 56;
 
 /// The id sent by an observer that has no server id. Java assigns such an observer an id, but we reject it.
 const NO_SID: i64 = i64::MAX;
@@ -151,12 +158,14 @@ pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
     wire::encode_notification(&to_wire(notification), out);
 }
 
-/// Like [`encode_notification`], with the sender's neighbours.
+/// Like [`encode_notification`], for a running member: with its neighbours, and its offer to deliver tokens.
 pub fn encode_with_neighbours(notification: &Notification, neighbours: &Neighbours, out: &mut Vec<u8>) {
     let from_sid = |sid: Sid| sid.to_u64().cast_signed();
     let addresses = neighbours.addresses.iter();
     let mut wire = to_wire(notification);
-    wire.capabilities = wire.capabilities.map(|bits| bits | wire::NAMES_NEIGHBOURS);
+    wire.capabilities = wire
+        .capabilities
+        .map(|bits| bits | wire::NAMES_NEIGHBOURS | DELIVERS_TOKENS);
     wire.neighbours = Some(wire::Neighbours {
         sender: from_sid(neighbours.sender),
         addresses: addresses.map(|&(sid, address)| (from_sid(sid), address)).collect(),
@@ -179,6 +188,39 @@ pub fn encode_placeholder(out: &mut Vec<u8>) {
         neighbours: None,
     };
     wire::encode_notification(&wire, out);
+}
+
+/// Makes a token from random bits.
+pub fn new_token(random: u64) -> Sid {
+    Sid::new(TOKEN_MARK << TOKEN_MARK_SHIFT | random >> (u64::BITS - TOKEN_MARK_SHIFT))
+}
+
+/// Returns whether `sid` has the form of a token.
+pub fn is_token(sid: Sid) -> bool {
+    sid.to_u64() >> TOKEN_MARK_SHIFT == TOKEN_MARK
+}
+
+/// Appends the notification that follows a token, and asks for its delivery to the member `sid`. It is an abstention that
+/// names that member, to which every voter replies as it does to any non-member.
+pub fn encode_address_query(sid: Sid, out: &mut Vec<u8>) {
+    let wire = wire::Notification {
+        state: PeerState::Looking.to_wire(),
+        leader: sid.to_u64().cast_signed(),
+        zxid: -1,
+        round: 0,
+        epoch: 0,
+        version: VERSION_WITHOUT_CONFIG,
+        config: None,
+        capabilities: None,
+        ensemble: None,
+        neighbours: None,
+    };
+    wire::encode_notification(&wire, out);
+}
+
+/// Returns whether the sender of a notification delivers tokens. ZooKeeper and Ringkeeper up to 0.5.0 do not.
+pub fn delivers_tokens(wire: &wire::Notification<'_>) -> bool {
+    wire.capabilities.is_some_and(|bits| bits & DELIVERS_TOKENS != 0)
 }
 
 fn to_wire(notification: &Notification) -> wire::Notification<'_> {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use codec::election::{encode_introduction, encode_notification, to_introduction, to_notification};
+use codec::election::{encode_introduction, encode_notification, is_token, to_introduction, to_notification};
 use config::Membership;
 use futures_lite::future;
 use ids::{Sid, Zxid};
@@ -248,7 +248,10 @@ impl<'l> VoterPoll<'l> {
         if matches!(voter.answer, Some(Ok(_))) {
             return;
         }
+        self.send_query(sid, voter.round);
+    }
 
+    fn send_query(&mut self, sid: Sid, round: i64) {
         let notification = Notification {
             state: PeerState::Looking,
             // The negative epoch makes this vote lose to every other one.
@@ -257,7 +260,7 @@ impl<'l> VoterPoll<'l> {
                 zxid: Zxid::ZERO.to_wire(),
                 leader: self.me.to_u64().cast_signed(),
             },
-            round: voter.round,
+            round,
             version: NOTIFICATION_VERSION,
             config: Some(self.lists.committed().to_text().into()),
             is_ringkeeper: true,
@@ -269,6 +272,10 @@ impl<'l> VoterPoll<'l> {
     }
 
     fn on_notification(&mut self, from: Sid, notification: Notification) {
+        if is_token(from) {
+            // An empty member answers only after it has checked its address, for which it needs any voter's list.
+            self.send_query(from, 0);
+        }
         let Some(voter) = self.voters.get_mut(&from) else {
             return;
         };

@@ -34,6 +34,7 @@ mod warnings;
 mod yielding;
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use ids::{Epoch, Millis, Sid, Zxid};
 
@@ -209,6 +210,15 @@ impl Peer {
     /// Returns whether this member is in an election, which implies that its whole log is on disk.
     pub fn is_looking(&self) -> bool {
         matches!(self.mode, PeerMode::Looking)
+    }
+
+    /// Returns the voters without whose answers this member completes no election, because it has no data.
+    pub fn awaited_voters(&self) -> Vec<Sid> {
+        if self.is_looking() && self.election.awaits_voters() {
+            self.candidate.founding().awaited_voters(&self.member).collect()
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns the leader, which may be this member, once this member serves clients.

@@ -95,7 +95,7 @@ impl Default for ZabLimits {
             restored_epoch_min: Epoch::default(),
             configured_version: 0,
             early_commit: EarlyCommitPolicy::IfAllCapable,
-            bootstrap_needs_all: false,
+            bootstrap_needs_all: true,
         }
     }
 }

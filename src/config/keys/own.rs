@@ -108,9 +108,9 @@ pub(super) const KEYS: &[Key] = &[
         .about("Logs a request that takes longer than this, with the time of each stage; 0 disables it."),
     key("ringkeeper.leaderPriority", Own, int(0, 100, NO_UNIT), "1")
         .about("How much this member is preferred as the leader. A leader hands over to a voter with a higher value."),
-    key("ringkeeper.bootstrapNeedsAll", Own, ValueKind::Bool, "false").about(
-        "Lets a member without data create a new ensemble only once every voter has answered, instead of a quorum \
-         after a short wait.",
+    key("ringkeeper.bootstrapNeedsAll", Own, ValueKind::Bool, "true").about(
+        "Lets members without data create a new ensemble only once every voter has answered. With `false`, a quorum \
+         does after a short wait.",
     ),
     key(
         "ringkeeper.earlyCommit",

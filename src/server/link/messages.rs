@@ -227,6 +227,20 @@ pub enum FromLink {
     },
 }
 
+impl FromLink {
+    /// Returns the connection that the message concerns.
+    pub fn socket(&self) -> SocketId {
+        match *self {
+            FromLink::Accepted { socket, .. }
+            | FromLink::Opened(socket, _)
+            | FromLink::Bytes(socket, ..)
+            | FromLink::Drained(socket)
+            | FromLink::Advanced(socket)
+            | FromLink::Closed { socket, .. } => socket,
+        }
+    }
+}
+
 impl Weigh for ToLink {
     fn weight_bytes(&self) -> usize {
         match self {

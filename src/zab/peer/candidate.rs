@@ -95,7 +95,7 @@ impl Candidate {
 
     /// Returns whether this member votes without data, and has to wait for a voter that may still report some.
     pub fn awaits_voters(&self, member: &Member, local: &LocalState) -> bool {
-        self.votes_while_empty(local) && self.founding.awaited_voter(member).is_some()
+        self.votes_while_empty(local) && self.founding.awaited_voters(member).next().is_some()
     }
 
     /// Advances the grace period of a member that votes without data.

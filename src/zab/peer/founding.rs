@@ -1,10 +1,12 @@
 //! Rules for a quorum that includes empty members, which cannot know what the absent voters have.
 //!
-//! An empty member completes an election only after every other voter has answered, or after a grace period. A voter
-//! with data thus has time to make it abstain (`newcomer`). The period starts when this member and the voters that have
-//! answered are a quorum, so time spent alone is not counted. A refused connection does not shorten the period: a
-//! member refuses connections while it restarts and loads its data, and so does a proxy in front of that member. With
-//! `ringkeeper.bootstrapNeedsAll`, the period never starts.
+//! An empty member completes an election only after every other voter has answered. A voter with data thus makes it
+//! abstain (`newcomer`), however long that voter is away.
+//!
+//! With `ringkeeper.bootstrapNeedsAll=false`, the member stops waiting after a grace period. The period starts when this
+//! member and the voters that have answered are a quorum, so time spent alone is not counted. A refused connection does
+//! not shorten the period: a member refuses connections while it restarts and loads its data, and so does a proxy in
+//! front of that member.
 //!
 //! A *founder* is an empty member that an operator has allowed to start with empty data. It votes without waiting, but
 //! may replace a lost member whose promises it does not know. A leader with data that needed a founder's vote therefore
@@ -81,18 +83,15 @@ impl Founding {
         }
     }
 
-    /// Returns a voter that has not answered, unless the grace period is over.
-    pub fn awaited_voter(&self, member: &Member) -> Option<Sid> {
-        if self.grace == Grace::Over {
-            return None;
-        }
-        let mut voters = member.electorate().voters().iter().copied();
-        voters.find(|sid| *sid != member.id() && !self.has_answered(*sid))
+    /// Returns the voters that have not answered, unless the grace period is over.
+    pub fn awaited_voters(&self, member: &Member) -> impl Iterator<Item = Sid> {
+        let voters = member.electorate().voters().iter().copied();
+        voters.filter(move |sid| self.grace != Grace::Over && *sid != member.id() && !self.has_answered(*sid))
     }
 
     /// Starts the grace period when a quorum has answered, and logs its end.
     pub fn run_grace_timer(&mut self, member: &Member, now: Millis, out: &mut Outbox) {
-        let Some(awaited) = self.awaited_voter(member) else {
+        let Some(awaited) = self.awaited_voters(member).next() else {
             return;
         };
         if member.limits().bootstrap_needs_all || !member.is_quorum_with(|sid| self.has_answered(sid)) {

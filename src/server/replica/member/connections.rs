@@ -27,12 +27,11 @@ use runtime::work::{self, Slice};
 use zab::message::LinkId;
 
 use crate::link::LinkError;
-use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
+use crate::link::messages::{AddressHint, FromLink, MemberPort, SocketId, ToLink};
 use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
 use held::HeldPackets;
 use hints::AddressHints;
-pub use hints::is_ip_address;
 use outgoing::{SendQueue, SharedProposals};
 use receipts::Receipts;
 
@@ -158,13 +157,23 @@ impl QuorumConnections {
 
     /// Prepares an outgoing connection to either port of `to`. The caller posts its command.
     pub fn dial(&mut self, to: Sid, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
+        let hint = self.hints.for_dial(to, member_port, &host);
+        self.new_dial(member_port, host, port, hint)
+    }
+
+    /// Like [`dial`](QuorumConnections::dial), but the connection goes only to an address of `host`.
+    pub fn dial_without_hint(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
+        self.new_dial(member_port, host, port, None)
+    }
+
+    fn new_dial(&mut self, member_port: MemberPort, host: Box<str>, port: u16, hint: Option<AddressHint>) -> NewDial {
         self.dials += 1;
         let socket = SocketId::dialled(self.dials);
         let name = format!("{host}:{port}").into();
         let command = ToLink::Dial {
             socket,
             member_port,
-            hint: self.hints.for_dial(to, member_port, &host),
+            hint,
             host,
             port,
             timeout_ms: self.dial_timeout_ms,

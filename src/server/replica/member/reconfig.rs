@@ -17,11 +17,11 @@
 use std::sync::Arc;
 
 use codec::election::encode_introduction;
-use ids::Zxid;
+use ids::{Sid, Zxid};
 use proto::record::ReconfigRequest;
 use tree::code::Code;
 use zab::change::{ChangeError, MembershipChange};
-use zab::config::EnsembleConfig;
+use zab::config::{EnsembleConfig, MemberSpec};
 use zab::outbox::ServingState;
 
 use super::Member;
@@ -52,9 +52,14 @@ impl Member {
         &self.config_text
     }
 
-    /// Encodes the initial message of an election connection.
-    pub(crate) fn introduce(&self, out: &mut Vec<u8>) {
-        encode_introduction(self.me(), &self.own, out);
+    /// Returns this member's line in the last configuration that had one.
+    pub(crate) fn own_spec(&self) -> &MemberSpec {
+        &self.own
+    }
+
+    /// Encodes the initial message of an election connection, with `sid` and this member's addresses.
+    pub(crate) fn introduce_as(&self, sid: Sid, out: &mut Vec<u8>) {
+        encode_introduction(sid, &self.own, out);
     }
 
     /// Validates a reconfig request, and returns the text of the new configuration. `prepared` is the last zxid so far.

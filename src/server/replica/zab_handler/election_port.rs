@@ -8,28 +8,39 @@
 //! message does not arrive in time.
 //!
 //! DNS can be stale, so the port also finds out where the members are (`route`), and dials them there.
+//!
+//! A server without data has no connection to a member until it knows that its own address leads to it (`address_check`).
 
+mod address_check;
+mod deliveries;
 mod route;
+mod wait_report;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use codec::election::{
-    Neighbours, encode_placeholder, encode_with_neighbours, to_heartbeat, to_introduction, to_neighbours,
+    Neighbours, encode_placeholder, encode_with_neighbours, is_token, to_heartbeat, to_introduction, to_neighbours,
     to_notification,
 };
 use ids::{Epoch, Millis, Sid};
 use proto::election::{Initial, InitialError, decode_notification, split_initial};
 use proto::frame::{self, FrameError, Split};
+use shared::Shared;
 use zab::election_conns::{DialAddress, DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
+use zab::origin::DataOrigin;
 use zab::vote::{Notification, PeerState};
 
 use crate::link::LinkError;
 use crate::link::messages::{AddressHint, FromLink, MemberPort, Reached, SocketId, ToLink};
 use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, UNIDENTIFIED_MAX};
 use crate::replica::member::{Member, MemberParts};
+use address_check::AddressCheck;
+use deliveries::{Deliveries, destinations};
 use route::Route;
+use wait_report::{Wait, WaitReport};
 
 /// The logged reason if a port keeps accepting connections and closing them.
 pub(super) const HANGS_UP: &str =
@@ -46,6 +57,12 @@ pub struct ElectionPort {
     is_looking: bool,
     /// The timeout of the initial message: `quorumCnxnTimeoutMs`.
     hello_ms: i64,
+    /// `None` if this member needs no address check, or has passed it.
+    check: Option<AddressCheck>,
+    /// The manager's dials that wait for the end of that check.
+    postponed_dials: BTreeMap<Sid, DialAddress>,
+    deliveries: Deliveries,
+    wait_report: WaitReport,
 }
 
 /// A message that the port has read and handled.
@@ -90,6 +107,8 @@ struct ElectionConnection {
     route: Option<Route>,
     /// The newest notification for a peer that has yet to prove that it is the member.
     withheld: Option<Notification>,
+    /// The addresses in the peer's initial message.
+    advertised: Vec<DialAddress>,
 }
 
 /// A dial in progress.
@@ -103,34 +122,47 @@ struct Dial {
 
 impl ElectionPort {
     /// Creates the port without connections, for the configured members.
-    pub fn new(parts: &MemberParts, now: Millis) -> ElectionPort {
+    pub fn new(parts: &MemberParts, shared: &Arc<Shared>, now: Millis) -> ElectionPort {
         let mut manager = ElectionConnManager::new(parts.me, DialTiming::default());
         let mut out = Vec::new();
         manager.on_config(&parts.config, None, now, &mut out);
         assert!(out.is_empty(), "the initial configuration causes no actions");
+
+        let has_no_data = parts.epochs.are_blank() && !parts.is_damaged;
+        let needs_check = has_no_data && parts.epochs.origin != DataOrigin::Founder;
         ElectionPort {
             manager,
             connections: BTreeMap::new(),
             is_looking: false,
             hello_ms: parts.limits.hello_ms,
+            check: needs_check.then(AddressCheck::new),
+            postponed_dials: BTreeMap::new(),
+            deliveries: Deliveries::default(),
+            wait_report: WaitReport::new(Arc::clone(shared)),
         }
     }
 
     /// Whether a message from the link role concerns this port.
     pub fn owns(&self, message: &FromLink) -> bool {
-        use FromLink::{Accepted, Advanced, Bytes, Closed, Drained, Opened};
-        match message {
-            Accepted { member_port, .. } => *member_port == MemberPort::Election,
-            Opened(id, _) | Bytes(id, ..) | Drained(id) | Advanced(id) | Closed { socket: id, .. } => {
-                self.connections.contains_key(id)
-            }
+        if let FromLink::Accepted { member_port, .. } = message {
+            return *member_port == MemberPort::Election;
         }
+        let socket = message.socket();
+        let is_query = self.check.as_ref().is_some_and(|check| check.owns(socket));
+        is_query || self.deliveries.owns(socket) || self.connections.contains_key(&socket)
     }
 
     /// Handles a message that this port [`owns`](ElectionPort::owns). Returns the connection if it has new bytes to
     /// [`read`](ElectionPort::read).
     pub fn on_link(&mut self, member: &mut Member, message: FromLink) -> Option<SocketId> {
+        if let Some(check) = &mut self.check
+            && check.owns(message.socket())
+        {
+            check.on_link(member, &message, &mut self.deliveries);
+            return None;
+        }
         match message {
+            message if self.deliveries.owns(message.socket()) => self.deliveries.on_link(member, &message),
             FromLink::Accepted { socket, from, .. } => self.on_accepted(member, socket, from),
             FromLink::Opened(socket, reached) => self.on_opened(member, socket, reached),
             FromLink::Bytes(socket, bytes, _) => {
@@ -178,6 +210,14 @@ impl ElectionPort {
         }
         self.restart_outdated_dials(member);
         self.drive(member, ElectionConnManager::on_tick);
+
+        match &mut self.check {
+            Some(check) if check.is_needless(member) => self.pass_check(member),
+            Some(check) => check.on_tick(member),
+            None => {}
+        }
+        let wait = self.current_wait(member);
+        self.wait_report.update(wait, member.clock());
     }
 
     /// Tells the manager whether an election is running. It keeps its connections open while one is.
@@ -201,6 +241,24 @@ impl ElectionPort {
             self.run_action(member, action);
         }
         result
+    }
+
+    /// Ends the address check, and starts the dials that have waited for it.
+    fn pass_check(&mut self, member: &mut Member) {
+        let Some(check) = self.check.take() else { return };
+        check.end(member);
+        for (sid, address) in std::mem::take(&mut self.postponed_dials) {
+            self.dial(member, sid, address);
+        }
+    }
+
+    /// Returns what this member waits for because it has no data.
+    fn current_wait(&self, member: &Member) -> Option<Wait> {
+        if let Some(addresses) = self.check.as_ref().and_then(AddressCheck::destinations) {
+            return Some(Wait::Address(addresses.to_vec()));
+        }
+        let voters = member.peer().awaited_voters();
+        (!voters.is_empty()).then_some(Wait::Voters(voters))
     }
 
     /// Adds an incoming connection, and closes the oldest unidentified one if there are too many.
@@ -270,8 +328,13 @@ impl ElectionPort {
 
     fn run_action(&mut self, member: &mut Member, action: ElectionConnAction) {
         match action {
+            ElectionConnAction::Dial { sid, address } if self.check.is_some() => {
+                self.postponed_dials.insert(sid, address);
+            }
             ElectionConnAction::Dial { sid, address } => self.dial(member, sid, address),
-            ElectionConnAction::Introduce { conn } => self.send(member, conn, |out| member.introduce(out)),
+            ElectionConnAction::Introduce { conn } => {
+                self.send(member, conn, |out| member.introduce_as(member.me(), out));
+            }
             ElectionConnAction::Write { conn, notification } => self.write(member, conn, notification),
             ElectionConnAction::Close { conn } => {
                 if let Some((socket, _)) = self.connections.remove_entry(&SocketId::from_u64(conn.0)) {
@@ -389,12 +452,11 @@ impl ElectionPort {
             drop(connection.received.split_to(len));
             let id = message.sid;
             let (sid, advertised) = to_introduction(message).ok_or(Violation::InvalidId(id))?;
+            connection.advertised.clone_from(&advertised);
             if let Some(route) = connection.route {
                 route.on_introduced(member, sid, &advertised);
             }
-            self.drive(member, |manager, clock, out| {
-                manager.on_accepted(conn_of(socket), sid, advertised, clock, out);
-            });
+            self.on_introduced(member, socket, sid, advertised);
             return Ok(Some(Received::Introduction(sid)));
         }
 
@@ -408,6 +470,30 @@ impl ElectionPort {
         let framed = connection.received.split_to(frame::HEADER_LEN + body_len);
         let body = &framed[frame::HEADER_LEN..];
         Ok(Some(self.on_frame(member, socket, body)))
+    }
+
+    /// Passes an incoming connection to the manager. During the address check, only the queries of others get that far.
+    fn on_introduced(&mut self, member: &mut Member, socket: SocketId, sid: Sid, advertised: Vec<DialAddress>) {
+        match &self.check {
+            Some(check) if sid == check.token() => {
+                self.close(member, socket);
+                self.pass_check(member);
+            }
+            Some(_) if !is_token(sid) => self.close(member, socket),
+            Some(_) | None => self.drive(member, |manager, clock, out| {
+                manager.on_accepted(conn_of(socket), sid, advertised, clock, out);
+            }),
+        }
+    }
+
+    /// Handles the query of a server that checks whether it is the member `sid`. The election replies to it.
+    fn on_address_query(&mut self, member: &mut Member, socket: SocketId, token: Sid, sid: Sid) {
+        let advertised = self.connections[&socket].advertised.clone();
+        let addresses = destinations(advertised, member.config(), sid);
+        self.deliveries.begin(member, token, &addresses);
+        if let Some(check) = &mut self.check {
+            check.on_running(member, sid);
+        }
     }
 
     fn on_frame(&mut self, member: &mut Member, socket: SocketId, body: &[u8]) -> Received {
@@ -429,6 +515,13 @@ impl ElectionPort {
             self.manager.on_heard(conn);
             return Received::Other;
         };
+        if is_token(from)
+            && member.config().member(from).is_none()
+            && let Some(sid) = notification.vote.leader()
+        {
+            self.on_address_query(member, socket, from, sid);
+        }
+
         let neighbours = wire.as_ref().and_then(to_neighbours);
         let connection = self.connections.get_mut(&socket).expect("the frame was read from it");
         let route = connection.route.as_mut().expect("the connection is established");

@@ -70,7 +70,7 @@ pub(super) fn log_event(event: &ZabEvent) {
         ZabEvent::StartsWithout { member } => tracing::warn!(
             member = member.to_u64(),
             "this member has no data, and a voter has not answered: a quorum of empty members may now create a new ensemble \
-             without it. To prevent that after the first start of an ensemble, set db.autocreate=false"
+             without it. To prevent that, remove ringkeeper.bootstrapNeedsAll=false"
         ),
         ZabEvent::Foreign { member } => tracing::error!(
             member = member.to_u64(),

@@ -55,7 +55,7 @@ impl ZabState {
     /// Creates the data of a member that has no connections yet.
     pub fn new(parts: &MemberParts, shared: Arc<Shared>, now: Millis) -> ZabState {
         ZabState {
-            election: ElectionPort::new(parts, now),
+            election: ElectionPort::new(parts, &shared, now),
             heartbeats: Heartbeats::new(&parts.limits, now),
             priority: PriorityReport::default(),
             probes: Probes::default(),

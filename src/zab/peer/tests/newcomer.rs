@@ -36,9 +36,19 @@ fn restart_with(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
     world.add(sid, config, epochs, log);
 }
 
-/// Returns three members, of which 2 and 3 are wiped.
+/// Returns three empty members with `ringkeeper.bootstrapNeedsAll=false`.
+fn with_grace_period() -> World {
+    let mut world = World::without_members();
+    world.limits.bootstrap_needs_all = false;
+    for sid in 1..=3 {
+        world.add_empty(sid, config(3));
+    }
+    world
+}
+
+/// Returns three members with a grace period, of which 2 and 3 are wiped.
 fn with_two_wiped() -> World {
-    let mut world = World::new(3);
+    let mut world = with_grace_period();
     world.add(1, config(3), epochs_of(ENSEMBLE, 4), vec![zxid(4, 1), zxid(4, 2)]);
     world
 }
@@ -111,7 +121,7 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
 /// Regression: a member discarded its data to join members that had started empty.
 #[test]
 fn a_member_with_data_refuses_another_ensemble() {
-    let mut world = World::new(3);
+    let mut world = with_grace_period();
     world.down.insert(1);
     world.run(4000);
     assert_eq!(world.leader(), 3);
@@ -190,7 +200,7 @@ fn a_new_ensemble_starts_at_once_with_all_voters_and_after_the_grace_period_with
     world.run(10);
     assert_eq!(world.leader(), 3);
 
-    let mut world = World::new(3);
+    let mut world = with_grace_period();
     world.kill(3);
     // The grace period is 3 s.
     world.run(2900);
@@ -204,7 +214,7 @@ fn a_new_ensemble_starts_at_once_with_all_voters_and_after_the_grace_period_with
 #[test]
 fn a_quorum_of_empty_members_that_start_far_apart_forms_an_ensemble() {
     for (first, second) in [(1, 2), (2, 1)] {
-        let mut world = World::new(3);
+        let mut world = with_grace_period();
         world.down.extend([second, 3]);
         world.run(60_000);
 

@@ -123,7 +123,7 @@ impl AddressHints {
 }
 
 /// Returns whether `host` is an IP address, with or without brackets, instead of a name.
-pub fn is_ip_address(host: &str) -> bool {
+fn is_ip_address(host: &str) -> bool {
     host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }
 

@@ -4,7 +4,8 @@
 //! such as an address that another server has taken. Only TLS or SASL rules out an attacker.
 //!
 //! Invariant: a peer that was reached through a hint neither gets nor supplies a vote until it has proved itself.
-//! ZooKeeper and Ringkeeper up to 0.4.0 send no id, so only DNS leads to them.
+//! ZooKeeper and Ringkeeper up to 0.4.0 send no id, and a server without data could belong to any ensemble, so only DNS
+//! leads to them.
 
 use std::net::IpAddr;
 
@@ -12,11 +13,11 @@ use codec::election::Neighbours;
 use ids::Sid;
 use probe::Probe;
 use zab::election_conns::DialAddress;
+use zab::origin::HeldData;
 use zab::vote::Notification;
 
 use crate::link::messages::Reached;
 use crate::replica::member::Member;
-use crate::replica::member::connections::is_ip_address;
 
 /// The way to the peer of an established election connection.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,7 @@ pub(super) struct Route {
 }
 
 /// Why a notification must be dropped, and its connection closed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum WrongPeer {
     #[error("{address} is the address of member {}; check the member list and DNS", .member.to_u64())]
     OtherMember { address: IpAddr, member: Sid },
@@ -35,6 +36,37 @@ pub(super) enum WrongPeer {
     Foreign(IpAddr),
     #[error("the server at {0} runs ZooKeeper or an older Ringkeeper, so it can join only once DNS has that address")]
     Unidentified(IpAddr),
+    #[error("the server at {0} has no data, so it can join only once DNS has that address")]
+    Empty(IpAddr),
+}
+
+/// What a notification reports about its sender.
+#[derive(Clone, Copy, Debug)]
+struct Sender {
+    /// `None` if it runs ZooKeeper, or Ringkeeper up to 0.4.0.
+    sid: Option<Sid>,
+    data: SenderData,
+}
+
+/// The data of a notification's sender.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SenderData {
+    Nothing,
+    /// It is not known to be another ensemble's.
+    Compatible,
+    Foreign,
+}
+
+/// The decision about the sender of a notification.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    /// It has proved that it is the member.
+    Proven,
+    /// It sends no id. It is accepted, because no hint has led to it.
+    Unidentified,
+    /// It has another ensemble's data, and no hint has led to it. The election handles such a member.
+    Foreign,
+    Rejected(WrongPeer),
 }
 
 /// Where the peer's address came from.
@@ -106,35 +138,49 @@ impl Route {
         notification: &Notification,
         neighbours: Option<&Neighbours>,
     ) -> Result<(), WrongPeer> {
-        let address = self.address;
-        // A server without data has no ensemble id, so only its member list can give it away.
-        let is_foreign = member.peer().election().is_foreign(notification)
-            || (self.origin == Origin::Hint && !shares_host_name(member, notification));
-        let doubt = match neighbours.map(|neighbours| neighbours.sender) {
-            Some(other) if other != sid => WrongPeer::OtherMember { address, member: other },
-            _ if is_foreign => WrongPeer::Foreign(address),
-            None => WrongPeer::Unidentified(address),
-            Some(_) => {
+        let data = if member.peer().election().is_foreign(notification) {
+            SenderData::Foreign
+        } else if notification.holds == HeldData::Nothing {
+            SenderData::Nothing
+        } else {
+            SenderData::Compatible
+        };
+        let sender = Sender {
+            sid: neighbours.map(|neighbours| neighbours.sender),
+            data,
+        };
+
+        match self.judge(sid, sender) {
+            Verdict::Proven => {
                 self.on_proof(member, sid);
                 return Ok(());
             }
-        };
-
+            Verdict::Unidentified => member.connections.hints.forget(sid),
+            Verdict::Foreign => self.distrust(member, sid),
+            Verdict::Rejected(wrong_peer) => {
+                self.distrust(member, sid);
+                return Err(wrong_peer);
+            }
+        }
         self.proof = Proof::Lacking;
-        match (&doubt, self.origin) {
-            (WrongPeer::Unidentified(_), Origin::Name | Origin::Accepted) => {
-                member.connections.hints.forget(sid);
-                Ok(())
-            }
-            // The election handles a member that has another ensemble's data.
-            (WrongPeer::Foreign(_), Origin::Name | Origin::Accepted) => {
-                self.distrust(member, sid);
-                Ok(())
-            }
-            (WrongPeer::OtherMember { .. }, _) | (_, Origin::Hint) => {
-                self.distrust(member, sid);
-                Err(doubt)
-            }
+        Ok(())
+    }
+
+    /// Decides whether `sender` may act as the member `expected` on this route.
+    fn judge(self, expected: Sid, sender: Sender) -> Verdict {
+        let address = self.address;
+        if let Some(member) = sender.sid.filter(|sid| *sid != expected) {
+            return Verdict::Rejected(WrongPeer::OtherMember { address, member });
+        }
+
+        let is_hinted = self.origin == Origin::Hint;
+        match (sender.sid, sender.data) {
+            (_, SenderData::Foreign) if is_hinted => Verdict::Rejected(WrongPeer::Foreign(address)),
+            (_, SenderData::Foreign) => Verdict::Foreign,
+            (None, _) if is_hinted => Verdict::Rejected(WrongPeer::Unidentified(address)),
+            (None, _) => Verdict::Unidentified,
+            (Some(_), SenderData::Nothing) if is_hinted => Verdict::Rejected(WrongPeer::Empty(address)),
+            (Some(_), SenderData::Nothing | SenderData::Compatible) => Verdict::Proven,
         }
     }
 
@@ -176,9 +222,49 @@ impl Route {
     }
 }
 
-/// Returns whether the sender's member list has a host name that is also in this member's list.
-fn shares_host_name(member: &Member, notification: &Notification) -> bool {
-    let theirs = notification.config.as_deref().unwrap_or_default();
-    let mut addresses = member.config().members().values().flat_map(|spec| &spec.addresses);
-    addresses.any(|address| !is_ip_address(&address.host) && theirs.contains(&format!("={}:", address.host)))
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    const MEMBER: Sid = Sid::new(1);
+    const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+
+    fn verdict(origin: Origin, sid: Option<Sid>, data: SenderData) -> Verdict {
+        Route::new(ADDRESS, origin).judge(MEMBER, Sender { sid, data })
+    }
+
+    #[test]
+    fn a_hint_leads_only_to_the_expected_member_with_data() {
+        assert_eq!(
+            verdict(Origin::Hint, Some(MEMBER), SenderData::Compatible),
+            Verdict::Proven
+        );
+        for (sid, data, wrong_peer) in [
+            (Some(MEMBER), SenderData::Nothing, WrongPeer::Empty(ADDRESS)),
+            (Some(MEMBER), SenderData::Foreign, WrongPeer::Foreign(ADDRESS)),
+            (None, SenderData::Nothing, WrongPeer::Unidentified(ADDRESS)),
+        ] {
+            assert_eq!(verdict(Origin::Hint, sid, data), Verdict::Rejected(wrong_peer));
+        }
+    }
+
+    #[test]
+    fn without_a_hint_only_another_member_is_rejected() {
+        for origin in [Origin::Name, Origin::Accepted] {
+            assert_eq!(verdict(origin, Some(MEMBER), SenderData::Nothing), Verdict::Proven);
+            assert_eq!(verdict(origin, Some(MEMBER), SenderData::Foreign), Verdict::Foreign);
+            assert_eq!(verdict(origin, None, SenderData::Nothing), Verdict::Unidentified);
+
+            let other = WrongPeer::OtherMember {
+                address: ADDRESS,
+                member: Sid::new(2),
+            };
+            assert_eq!(
+                verdict(origin, Some(Sid::new(2)), SenderData::Compatible),
+                Verdict::Rejected(other)
+            );
+        }
+    }
 }

@@ -1,0 +1,86 @@
+//! Reports what a member without data waits for, in the log and in the output of `srvr`. The reports have no effect on
+//! the protocol.
+
+use std::fmt;
+use std::sync::Arc;
+
+use ids::{Millis, Sid};
+use shared::Shared;
+use zab::election_conns::DialAddress;
+
+/// How long a member waits before it logs why. It usually joins sooner.
+const WARN_AFTER_MS: i64 = 5_000;
+/// The interval between such warnings.
+const WARN_INTERVAL_MS: i64 = 60_000;
+
+/// What a member without data waits for.
+#[derive(PartialEq, Eq)]
+pub(super) enum Wait {
+    /// The answers of these voters.
+    Voters(Vec<Sid>),
+    /// The end of its address check, for which these addresses are dialled.
+    Address(Vec<DialAddress>),
+}
+
+/// The current wait, and the timer of its warning.
+pub(super) struct WaitReport {
+    wait: Option<Wait>,
+    warn_at: Millis,
+    shared: Arc<Shared>,
+}
+
+impl WaitReport {
+    /// Creates the report of a member that does not wait.
+    pub(super) fn new(shared: Arc<Shared>) -> WaitReport {
+        WaitReport {
+            wait: None,
+            warn_at: Millis::default(),
+            shared,
+        }
+    }
+
+    /// Publishes `wait` if it has changed, and logs it when that is due.
+    pub(super) fn update(&mut self, wait: Option<Wait>, now: Millis) {
+        if wait != self.wait {
+            self.shared.observations.set_wait(wait.as_ref().map(Wait::to_string));
+            self.warn_at = now.plus(WARN_AFTER_MS);
+            self.wait = wait;
+        }
+        if let Some(wait) = &self.wait
+            && now >= self.warn_at
+        {
+            self.warn_at = now.plus(WARN_INTERVAL_MS);
+            tracing::warn!("{wait}");
+        }
+    }
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Wait::Voters(voters) => {
+                let names: Vec<String> = voters.iter().map(|sid| format!("member {}", sid.to_u64())).collect();
+                write!(
+                    f,
+                    "this member has no data, and waits for {}, which may have the ensemble's data. Start all voters. To \
+                     create an ensemble without them, put an empty file named initialize into the dataDir of a majority \
+                     of the voters, and restart those",
+                    names.join(" and ")
+                )
+            }
+            Wait::Address(addresses) => {
+                let names: Vec<String> = addresses
+                    .iter()
+                    .map(|address| format!("port {} of {}", address.port, address.host))
+                    .collect();
+                write!(
+                    f,
+                    "this server has no data, and does not join until its address in the member list leads to it ({}). If \
+                     another server has that address, correct this server's myid or member list. Otherwise check DNS and \
+                     any firewall",
+                    names.join(" or ")
+                )
+            }
+        }
+    }
+}
