@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use codec::election::to_notification;
+use codec::election::{is_token, to_introduction, to_notification};
 use proto::election::{Initial, decode_notification, split_initial, split_notification};
 use proto::frame::{HEADER_LEN, Split};
 use zab::vote::{Notification, PeerState};
@@ -15,6 +15,8 @@ use crate::stream::StreamId;
 #[derive(Default)]
 pub struct ElectionTap {
     streams: BTreeMap<StreamId, Frames>,
+    /// The bytes received on each incoming connection whose initial message is incomplete.
+    introductions: BTreeMap<StreamId, Vec<u8>>,
 }
 
 /// Splits one direction of an election connection into frames.
@@ -43,6 +45,24 @@ impl ElectionTap {
     pub fn on_accepted(&mut self, stream: StreamId, port: u16) {
         if is_election_port(port) {
             self.streams.insert(stream, Frames::default());
+            self.introductions.insert(stream, Vec::new());
+        }
+    }
+
+    /// Processes bytes that arrive on any connection. The reply to an address query looks like a vote but is none, so
+    /// the connection of such a query is not followed further.
+    pub fn on_received(&mut self, stream: StreamId, bytes: &[u8]) {
+        let Some(received) = self.introductions.get_mut(&stream) else {
+            return;
+        };
+        received.extend_from_slice(bytes);
+        let Ok(Initial::Whole { message, .. }) = split_initial(received) else {
+            return;
+        };
+
+        self.introductions.remove(&stream);
+        if to_introduction(message).is_some_and(|(sid, _)| is_token(sid)) {
+            self.streams.remove(&stream);
         }
     }
 
@@ -59,6 +79,7 @@ impl ElectionTap {
     /// Forgets a connection.
     pub fn on_close(&mut self, stream: StreamId) {
         self.streams.remove(&stream);
+        self.introductions.remove(&stream);
     }
 }
 

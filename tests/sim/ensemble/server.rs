@@ -189,6 +189,10 @@ impl Server {
             }
         }
 
+        if let Event::Bytes { conn, bytes } = &event {
+            self.tap.election.on_received(*conn, bytes);
+        }
+
         let mut joining_conn = None;
         if let Event::Bytes { conn, bytes } = &mut event
             && let Some(tap) = self.tap.quorum_taps.get_mut(conn)
