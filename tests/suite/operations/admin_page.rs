@@ -38,6 +38,7 @@ fn prepare_three() -> Ensemble {
     // The load of a starting browser must not replace the leader.
     let settings = ensemble::Settings::new()
         .admin_port()
+        .quorum_bootstrap()
         .line("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     list_client_ports(&mut ensemble);
