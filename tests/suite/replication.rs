@@ -16,4 +16,5 @@ mod modes;
 mod reconfig;
 mod recover;
 mod slow_disk;
+mod strangers;
 mod wiped;

@@ -24,6 +24,8 @@ pub struct Rules {
     pub commits_unsynced: bool,
     /// Whether a script injects the faults and sends the requests. Only the checks of replication apply then.
     pub is_scripted: bool,
+    /// `ringkeeper.bootstrapNeedsAll`.
+    pub bootstrap_needs_all: bool,
     /// Whether the run has no fault of any kind, and no slow network.
     pub is_calm: bool,
     /// Whether there are proxies.

@@ -248,6 +248,7 @@ fn rules(config: &WorldConfig<Setup>, profile: Profile) -> Rules {
         is_dynamic: setup.operator.is_some(),
         commits_unsynced: deployment.commits_unsynced(),
         is_scripted: setup.is_scripted,
+        bootstrap_needs_all: deployment.bootstrap_needs_all(),
         has_proxies: setup.proxies.is_some(),
         is_seamless: matches!(profile, Profile::Calm | Profile::Rolling),
         keeps_all_connections: setup.keeps_all_connections,

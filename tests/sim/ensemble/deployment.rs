@@ -77,6 +77,8 @@ pub struct Deployment {
     pub settings: Vec<String>,
     /// The `ringkeeper.leaderPriority` of each server. Those without an entry have the default.
     pub priorities: Vec<u8>,
+    /// The servers that have the ids of the first members, in that order.
+    pub strangers: Vec<NodeId>,
     /// `jute.maxbuffer`.
     pub request_len_max: usize,
     /// The size of a log segment in KiB. It is below what `zoo.cfg` allows.
@@ -128,6 +130,7 @@ impl Deployment {
             layout,
             settings,
             priorities: Vec::new(),
+            strangers: Vec::new(),
             request_len_max: 12 << 10,
             segment_kib,
             data_limit_bytes: 0,
@@ -192,6 +195,17 @@ impl Deployment {
         self.value("forceSync") == Some("no")
     }
 
+    /// Returns `ringkeeper.bootstrapNeedsAll`.
+    pub fn bootstrap_needs_all(&self) -> bool {
+        self.value("ringkeeper.bootstrapNeedsAll") != Some("false")
+    }
+
+    /// Returns the node whose id and host name `node` takes for its own. Only a stranger takes another's.
+    pub(super) fn claimed_node(&self, node: NodeId) -> NodeId {
+        let member = self.strangers.iter().position(|stranger| *stranger == node);
+        member.unwrap_or(node)
+    }
+
     /// Returns `snapCount`.
     pub fn snap_count(&self) -> usize {
         self.number("snapCount").map_or(usize::MAX, |count| count as usize)
@@ -216,7 +230,7 @@ impl Deployment {
     /// If a real server could not start with it.
     pub(super) fn load(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> LoadedServer {
         let text = self.config_text(node, members, data_dir);
-        let my_id = (node + 1).to_string();
+        let my_id = (self.claimed_node(node) + 1).to_string();
         let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &my_id, &self.defines());
         let LoadedConfig {
             mut config, effective, ..

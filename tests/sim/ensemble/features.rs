@@ -59,6 +59,8 @@ const LOCKSTEP_PERCENT: usize = 35;
 const KEPT_CONTAINERS_PERCENT: usize = 50;
 /// The percentage of runs with overlapping writes in which servers sometimes start without them.
 const SWITCHED_OVERLAP_PERCENT: usize = 25;
+/// The percentage of runs in which a quorum of empty voters may create an ensemble.
+const QUORUM_BOOTSTRAP_PERCENT: usize = 40;
 /// The percentage of runs with a lull.
 const LULL_PERCENT: usize = 25;
 /// The usual duration of a lull. It outlasts the longest wait that `progress` allows.
@@ -98,6 +100,16 @@ pub fn draw_overlap(seed: u64, setup: &mut Setup) {
         }
     }
     setup.switches_overlap = random.chance(SWITCHED_OVERLAP_PERCENT);
+}
+
+/// Draws `ringkeeper.bootstrapNeedsAll`. This applies to every protocol, and to directed runs.
+pub fn draw_bootstrap(seed: u64, profile: Profile, deployment: &mut Deployment) {
+    // A separate generator keeps this choice independent of the seed's other choices.
+    let random = &mut Random::new(seed.rotate_left(20));
+    // In `lasting`, a quorum must serve although a voter may fail before its first answer.
+    if profile == Profile::Lasting || random.chance(QUORUM_BOOTSTRAP_PERCENT) {
+        deployment.set("ringkeeper.bootstrapNeedsAll=false");
+    }
 }
 
 /// Draws the limits and the pace of the servers, which apply with and without proxies.

@@ -58,6 +58,8 @@ pub enum Output {
 pub struct Machine {
     /// The machine's node.
     pub node: NodeId,
+    /// The node whose name this machine resolves to its own address.
+    claimed_node: NodeId,
     disk: SimDisk,
     limits: FixedLimits,
     operator: Option<SharedOperator>,
@@ -87,6 +89,7 @@ impl Machine {
     pub fn new(node: NodeId, setup: &Setup, disk: SimDisk, random: Random) -> Rc<Machine> {
         Rc::new(Machine {
             node,
+            claimed_node: setup.deployment.claimed_node(node),
             disk,
             limits: setup.deployment.limits,
             operator: setup.operator.clone(),
@@ -231,7 +234,9 @@ impl Environment for Machine {
     fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         match node_of(host) {
             // As in a pod's /etc/hosts, a machine's own name is never cached.
-            Some(node) if self.dns_faults.get() == 0 && node == self.node => Ok(vec![self.address_of(node)]),
+            Some(node) if self.dns_faults.get() == 0 && node == self.claimed_node => {
+                Ok(vec![self.address_of(self.node)])
+            }
             Some(node) if self.dns_faults.get() == 0 => {
                 Ok(vec![address_of(node, self.subnets.borrow()[node].in_dns())])
             }

@@ -146,6 +146,7 @@ impl RunParams {
             ..
         } = self;
         features::draw_overlap(seed, &mut setup);
+        features::draw_bootstrap(seed, profile, &mut setup.deployment);
         // After a majority was wiped, the members that have data may refuse to join it.
         if profile != Profile::Wipes {
             setup.may_fail = plan.failed_disks(Micros::MAX);

@@ -294,9 +294,9 @@ fn a_leader_that_reboots_unnoticed_with_a_shorter_log_is_replaced_soon() {
 
 /// When pods are added, the absent member may be the one with the data.
 #[test]
-fn empty_members_that_need_all_voters_start_no_ensemble_without_the_last() {
+fn empty_members_start_no_ensemble_without_the_last_voter() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::with(&["ringkeeper.bootstrapNeedsAll=true"]));
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
         ensemble.spawn(&[1, 2]);
         ensemble.run_for(30 * SECOND);
         assert!(ensemble.status().iter().all(|server| !server.is_serving));

@@ -42,6 +42,8 @@ pub const SYNC_LIMIT: Micros = 10 * SECOND;
 pub const INIT_LIMIT: Micros = 20 * SECOND;
 /// The shortest session timeout that the servers grant, which is two ticks.
 pub const SHORT_TIMEOUT_MS: i32 = 4000;
+/// The line that lets a script create an ensemble with only a quorum of its voters.
+pub const QUORUM_BOOTSTRAP: &str = "ringkeeper.bootstrapNeedsAll=false";
 /// The size of a log segment, unless requests are large.
 const SEGMENT_KIB: u32 = 64;
 /// With large requests, a segment has room for this many of the largest.
@@ -64,6 +66,8 @@ pub struct Settings<'a> {
     /// The number of servers after the observers that are not members at first. If there are any, every server restarts
     /// with the member list of its original configuration, even after a reconfig.
     pub joiners: usize,
+    /// The number of servers at the end that have the ids of the first members, and the same member list.
+    pub strangers: usize,
     /// `jute.maxbuffer`, if it is to be larger than a few KiB.
     pub request_len_max: Option<usize>,
     /// Whether the run fails if a follower replies to a setData before it has sent its ACK.
@@ -485,7 +489,7 @@ impl Drop for SimEnsemble {
 
 fn setup(random: &mut Random, voters: usize, settings: Settings<'_>) -> Setup {
     let members = voters + settings.observers;
-    let servers = members + settings.joiners;
+    let servers = members + settings.joiners + settings.strangers;
     let config = Arc::new(member_list(voters, members));
     let deployment = deployment(random, members, settings);
 
@@ -524,6 +528,7 @@ fn deployment(random: &mut Random, members: usize, settings: Settings<'_>) -> De
     deployment.is_standalone = members == 1 && !settings.lines.contains(&"standaloneEnabled=false");
     deployment.priorities = settings.priorities.to_vec();
     deployment.layout = settings.layout.unwrap_or(deployment.layout);
+    deployment.strangers = (members + settings.joiners..).take(settings.strangers).collect();
     deployment.segment_kib = SEGMENT_KIB;
     deployment.limits.result_buffer_bytes_max = usize::MAX;
 

@@ -2,7 +2,7 @@
 
 use storage::disk::BLOCK;
 
-use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::ensemble::{INIT_LIMIT, QUORUM_BOOTSTRAP, Settings, SimEnsemble};
 use super::request::NO_WATCH;
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
@@ -81,7 +81,7 @@ fn a_member_without_segments_forms_no_quorum_with_one_that_is_behind() {
 #[test]
 fn a_damaged_member_and_one_that_has_never_joined_form_no_quorum() {
     for_seeds(2, |seed| {
-        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::with(&[QUORUM_BOOTSTRAP]));
         ensemble.restart(&[0, 1]);
         ensemble.create(0, "/kept", b"value");
         ensemble.kill(&[0, 1]);

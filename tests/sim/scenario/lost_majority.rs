@@ -5,7 +5,7 @@ use std::path::Path;
 use storage::Disk as _;
 use storage::mem::block_on;
 
-use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::ensemble::{INIT_LIMIT, QUORUM_BOOTSTRAP, Settings, SimEnsemble};
 use super::request::{ANY_VERSION, NO_WATCH};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::damage::has_adopted_epoch;
@@ -41,6 +41,29 @@ fn assert_none_serves(ensemble: &SimEnsemble, time: Micros) {
     assert_eq!(ensemble.status(), before);
 }
 
+/// Regression: after three seconds, the two empty members served an empty tree.
+#[test]
+fn a_wiped_majority_waits_for_the_absent_member_and_names_it() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = with_two_wiped(seed.with_log());
+        ensemble.spawn(&[1, 2]);
+        assert_none_serves(&ensemble, 2 * INIT_LIMIT);
+        for node in [1, 2] {
+            ensemble.assert_logged(node, "waits for member 1, which may have");
+            let summary = ensemble.four_letter(node, "srvr");
+            assert!(summary.contains("waits for member 1,"), "{summary}");
+            assert!(summary.contains("empty file named initialize"), "{summary}");
+        }
+
+        // The advice for an ensemble whose absent member will not return.
+        ensemble.kill(&[1, 2]);
+        for node in [1, 2] {
+            create_initialize_file(&ensemble, node);
+        }
+        ensemble.restart(&[1, 2]);
+    });
+}
+
 /// Regression: two of three members restarted with empty disks and elected a leader. The third member discarded its
 /// data to join them.
 #[test]
@@ -68,6 +91,7 @@ fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
 fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = with_two_wiped(seed);
+        ensemble.add_config_line(QUORUM_BOOTSTRAP);
         ensemble.restart(&[1, 2]);
         ensemble.spawn(&[0]);
         let cause = ensemble.wait_for_exit(0);
@@ -101,6 +125,7 @@ fn without_autocreate_an_ensemble_starts_only_with_an_initialize_file() {
 fn empty_members_wait_for_a_slow_member_that_has_data() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = with_two_wiped(seed);
+        ensemble.add_config_line(QUORUM_BOOTSTRAP);
         ensemble.spawn(&[0]);
         ensemble.run_for(SECOND);
         let pause = ensemble.pause(0);
@@ -135,7 +160,7 @@ fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost
         ensemble.allow_data_loss();
         ensemble.wipe(&[1, 2]);
         create_initialize_file(&ensemble, 1);
-        // The survivor starts first, or the empty members could form a new ensemble without it.
+        // The survivor starts first, so that the founder hears of its data before it votes.
         ensemble.spawn(&[0]);
         ensemble.run_for(SECOND);
         ensemble.spawn(&[1, 2]);
@@ -157,7 +182,7 @@ fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost
 #[test]
 fn founders_that_have_not_served_give_up_for_a_member_with_data() {
     for_seeds(2, |seed| {
-        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&[QUORUM_BOOTSTRAP]));
         ensemble.create(0, "/kept", b"");
         ensemble.run_for(SECOND);
         ensemble.kill(&[0]);

@@ -42,6 +42,7 @@ mod scrubbing;
 mod sessions;
 mod slow_transfers;
 mod standalone_runs;
+mod strangers;
 mod unreachable;
 mod unsynced;
 

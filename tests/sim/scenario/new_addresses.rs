@@ -31,14 +31,11 @@ fn assert_joins_from_new_address(ensemble: &mut SimEnsemble, node: NodeId) {
 
 /// Regression: the member with the lowest id waited until DNS was current, because the others dialled back to its name.
 #[test]
-fn a_member_with_a_new_address_joins_at_once_with_or_without_its_data() {
+fn a_member_with_a_new_address_joins_at_once_if_it_has_data() {
     for_seeds(2, |seed| {
         for node in 0..3 {
             let mut ensemble = start_with_cached_addresses(seed, 3);
             ensemble.kill(&[node]);
-            assert_joins_from_new_address(&mut ensemble, node);
-
-            ensemble.wipe(&[node]);
             assert_joins_from_new_address(&mut ensemble, node);
         }
     });

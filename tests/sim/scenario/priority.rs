@@ -1,6 +1,6 @@
 //! Leader priority keeps the leader near its clients.
 
-use super::ensemble::{Settings, SimEnsemble};
+use super::ensemble::{QUORUM_BOOTSTRAP, Settings, SimEnsemble};
 use super::request::PERSISTENT;
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
@@ -15,7 +15,7 @@ const HANDOVER_METRIC: &str = "zk_priority_handover_count";
 fn with_tie_breaker(seed: Seed) -> SimEnsemble {
     let settings = Settings {
         priorities: &[1, 1, 0],
-        ..Settings::default()
+        ..Settings::with(&[QUORUM_BOOTSTRAP])
     };
     let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
     for (from, to) in [(0, FAR), (FAR, 0), (1, FAR), (FAR, 1)] {
@@ -135,7 +135,7 @@ fn assert_no_handover_during(faults: &[Fault]) {
     for_seeds(2, |seed| {
         let settings = Settings {
             priorities: &[1, 1, 2],
-            ..Settings::default()
+            ..Settings::with(&[QUORUM_BOOTSTRAP])
         };
         let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
         ensemble.restart(&[0, 1]);

@@ -1,6 +1,6 @@
 //! Members leave an elected leader that they cannot reach, long before `initLimit`.
 
-use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::ensemble::{INIT_LIMIT, QUORUM_BOOTSTRAP, Settings, SimEnsemble};
 use super::request::NO_WATCH;
 use super::{SEEDS, for_seeds};
 use sim::faults::Fault;
@@ -12,8 +12,11 @@ use sim::schedule::{MILLI, SECOND};
 #[test]
 fn a_successor_with_a_stale_address_is_replaced() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::with(&[QUORUM_BOOTSTRAP]));
         ensemble.restart(&[0, 1]);
+        // Only a member with data joins while its name is stale.
+        ensemble.restart(&[2]);
+        ensemble.kill(&[2]);
         for node in [0, 1] {
             ensemble.inject(Fault::StaleDns { node, target: 2 });
         }
@@ -267,7 +270,7 @@ fn a_paused_voter_does_not_keep_a_member_a_candidate() {
 #[test]
 fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::prepare(seed, 4, Settings::default());
+        let mut ensemble = SimEnsemble::prepare(seed, 4, Settings::with(&[QUORUM_BOOTSTRAP]));
         ensemble.restart(&[0, 2, 3]);
         ensemble.restart(&[1]);
         assert_eq!(ensemble.wait_for_agreement(), 3);
@@ -283,7 +286,7 @@ fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
 #[test]
 fn a_paused_voter_that_joined_late_does_not_keep_an_unreachable_winner_from_yielding() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::prepare(seed, 5, Settings::default());
+        let mut ensemble = SimEnsemble::prepare(seed, 5, Settings::with(&[QUORUM_BOOTSTRAP]));
         ensemble.restart(&[0, 2, 3, 4]);
         ensemble.run_for(SECOND);
         ensemble.restart(&[1]);

@@ -30,7 +30,7 @@ const SERVER_ID_SHIFT: u32 = 56;
 /// Starts two followers of the kind `followers`, with `followers_sync_limit` as their `syncLimit`, and a Java leader.
 fn start_ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> Ensemble {
     let kinds = [followers.clone(), followers.clone(), Kind::ZooKeeper395];
-    let mut ensemble = Ensemble::prepare(&kinds, Settings::new().on(network));
+    let mut ensemble = Ensemble::prepare(&kinds, Settings::new().on(network).quorum_bootstrap());
     for index in [LEADER, 0, 1] {
         let limit = if index == LEADER {
             SYNC_LIMIT_TICKS

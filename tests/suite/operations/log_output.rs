@@ -249,12 +249,11 @@ fn every_session_of_a_mass_expiry_is_logged() {
     });
 }
 
-/// Starts the last of three members.
+/// Starts the last of three members. It has data, so it dials a peer back without an address check.
 fn lone_member() -> Ensemble {
     let ours = Kind::Ringkeeper(binary());
-    let mut ensemble = Ensemble::prepare(&[ours.clone(), ours.clone(), ours], ensemble::Settings::new());
-    ensemble.spawn(2);
-    ensemble.member(2).wait_for_log("listening for elections");
+    let mut ensemble = Ensemble::start(&[ours.clone(), ours.clone(), ours], ensemble::Settings::new());
+    ensemble.kill_and_wait_for_ports(&[0, 1]);
     ensemble
 }
 

@@ -228,6 +228,16 @@ fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
 #[test]
 fn a_proxy_on_the_election_port_of_a_dead_member_is_redialled_with_backoff() {
     let mut ensemble = prepare_three(&under_test(), Settings::new());
+    start_all(&mut ensemble);
+    ensemble.kill_and_wait_for_ports(&[0, 1, 2]);
+    let address = ensemble.election_address(0);
+    expect_backoff(&mut ensemble, address, 2);
+    ensemble.restart(0);
+}
+
+#[test]
+fn the_address_check_of_an_empty_member_redials_a_proxy_with_backoff() {
+    let mut ensemble = prepare_three(&under_test(), Settings::new().quorum_bootstrap());
     let address = ensemble.election_address(0);
     expect_backoff(&mut ensemble, address, 2);
     ensemble.restart(0);
@@ -235,7 +245,7 @@ fn a_proxy_on_the_election_port_of_a_dead_member_is_redialled_with_backoff() {
 
 #[test]
 fn a_proxy_on_the_quorum_port_of_the_leader_is_redialled_with_backoff() {
-    let mut ensemble = prepare_three(&under_test(), Settings::new());
+    let mut ensemble = prepare_three(&under_test(), Settings::new().quorum_bootstrap());
     for index in 1..3 {
         ensemble.spawn(index);
     }

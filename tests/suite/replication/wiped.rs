@@ -38,9 +38,31 @@ fn has_kept(ensemble: &Ensemble, index: usize) -> bool {
     session.get("/kept", false).is_ok()
 }
 
+/// Regression: the two empty members served an empty tree, and `status` exited with 0.
+#[test]
+#[ignore = "takes long"]
+fn empty_members_wait_for_the_absent_one_and_name_it() {
+    const REASON: &str = "waits for member 1, which may have the ensemble's data";
+    let mut ensemble = with_two_wiped(Settings::new());
+    for index in [1, 2] {
+        ensemble.spawn(index);
+    }
+
+    for index in [1, 2] {
+        ensemble.wait_for("the reason in the log", |ensemble| {
+            assert_eq!(ensemble.mode(index), None, "it serves an empty tree");
+            ensemble.member(index).log().contains(REASON).then_some(())
+        });
+        let status = ringkeeper(&["status", "--server", &ensemble.address(index).to_string()], None);
+        assert_eq!(status.status.code(), Some(1), "{status:?}");
+        assert!(status.stderr.contains(REASON), "{status:?}");
+        assert!(status.stderr.contains("initialize"), "{status:?}");
+    }
+}
+
 #[test]
 fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
-    let mut ensemble = with_two_wiped(Settings::new());
+    let mut ensemble = with_two_wiped(Settings::new().quorum_bootstrap());
     for index in [1, 2] {
         ensemble.spawn(index);
     }

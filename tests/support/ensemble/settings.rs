@@ -102,6 +102,12 @@ impl Settings {
         self.line("observerMasterPort", port)
     }
 
+    /// Lets a quorum of the voters create the ensemble, for a test that starts the others later or never.
+    #[must_use]
+    pub fn quorum_bootstrap(self) -> Self {
+        self.line("ringkeeper.bootstrapNeedsAll", false)
+    }
+
     /// Makes the last `count` members observers.
     #[must_use]
     pub fn observers(mut self, count: usize) -> Self {

@@ -1,5 +1,5 @@
-//! Checks what members do after a majority has lost its disks. They may found a new ensemble, but only if they cannot
-//! learn of the old one.
+//! Checks what members do after a majority has lost its disks. They found no new ensemble while any member has the
+//! data. With `ringkeeper.bootstrapNeedsAll=false` they may, but only if they cannot learn of the old one.
 //!
 //! Until the founders serve, they may still hear a member with data, and give up. The old history is therefore kept
 //! until the first member serves.
@@ -67,7 +67,7 @@ impl Quorums {
     /// Checks that the founders have waited for the other voters, and have met none that has data.
     ///
     /// # Errors
-    /// If the founders were too quick, or could have learned of the earlier ensemble.
+    /// If the founders needed every voter and one has data, were too quick, or could have learned of that data.
     pub fn check_founding(&self, leader: NodeId, epoch: u32, facts: Facts<'_>) -> Result<(), String> {
         if self.could_hear_survivor(leader, facts) {
             return Err(format!(
@@ -76,6 +76,12 @@ impl Quorums {
         }
 
         let survivors = self.survivors(facts.history);
+        if facts.rules.bootstrap_needs_all && survivors != 0 {
+            return Err(format!(
+                "lineage: n{leader} founds a new ensemble, although {survivors:#b} have data"
+            ));
+        }
+
         let promised = set_of(self.promises_to(leader, epoch).iter().map(|promiser| promiser.member));
         let founders = (promised & !survivors) | only(leader);
         let waited = longest_uptime(founders, facts);

@@ -106,8 +106,9 @@ fn an_empty_member_of_an_ensemble_with_other_names_is_not_taken_in() {
         }
 
         ensemble.spawn(MOVED);
-        wait_for_log(ensemble, "the server at 10.0.0.1 belongs to another ensemble");
+        ensemble.member(MOVED).wait_for_log("leads to it (port");
         assert_eq!(ensemble.mode(MOVED), None);
+        assert_lacks(&ensemble.logs(), "found member 1");
     });
 }
 

@@ -52,7 +52,7 @@ fn create_many(session: &mut Session, prefix: &str, count: usize) -> Result<(), 
 #[ignore = "needs other programs"]
 fn a_multi_may_expand_to_what_every_member_accepts() {
     // No member fails in this test, however long a multi takes on a busy host.
-    let settings = ensemble::Settings::new().line("syncLimit", 120);
+    let settings = ensemble::Settings::new().line("syncLimit", 120).quorum_bootstrap();
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
     ensemble.spawn(0);
     ensemble.spawn(1);

@@ -98,7 +98,7 @@ fn tls_can_be_enabled_in_a_running_ensemble() {
 fn a_members_certificate_must_match_its_host() {
     let authority = authority();
     authority.issue("elsewhere", "/CN=elsewhere", "subjectAltName=DNS:elsewhere.example");
-    let settings = member_settings(&authority).line("sslQuorum", true);
+    let settings = member_settings(&authority).line("sslQuorum", true).quorum_bootstrap();
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let store = |name: &str| authority.path(name).display().to_string();
     ensemble.change_settings(2, |settings| {
@@ -132,6 +132,7 @@ fn a_members_certificate_must_match_its_host() {
 fn members_with_tls(authority: &Authority, kinds: [Kind; 3]) -> Ensemble {
     let settings = ensemble::Settings::new()
         .line("sslQuorum", true)
+        .quorum_bootstrap()
         .each(|member| with_stores(member, authority, "ssl.quorum."));
     Ensemble::prepare(&kinds, settings)
 }

@@ -169,7 +169,8 @@ fn no_port_of_a_member_resumes_with_an_expired_certificate() {
         .line("ssl.quorum.hostnameVerification", false)
         .admin_port()
         .line("admin.portUnification", true)
-        .line("admin.needClientAuth", true);
+        .line("admin.needClientAuth", true)
+        .quorum_bootstrap();
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     ensemble.change_settings(1, |settings| {
         settings
