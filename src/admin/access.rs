@@ -1,13 +1,12 @@
 //! Authorization on the admin port: whether a caller may use a route.
 //!
-//! Invariant: a caller that the client port would reject cannot read or change data here.
+//! Invariant: the admin port shows and does nothing that the client port would refuse the same caller.
 //!
-//! The exception is an *administrator*: a super user of this server's configuration, or a caller to whose password the
-//! root's ACL grants all permissions. The exception exists because HTTP callers cannot use Kerberos, so a server that
-//! requires Kerberos could not be backed up otherwise.
+//! The exception is an *administrator*: a caller that may read the server's files, a super user, or a caller to whose
+//! own identities the root's ACL grants all permissions. An entry for `world:anyone` makes no caller an administrator.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use config::{Config, LocalSettings};
@@ -16,17 +15,59 @@ use hyper::{HeaderMap, StatusCode};
 use security::auth::schemes;
 use status::command::FourLetterCommand;
 use status::roles::Mode;
+use status::status_report::StatusReport;
 use tls::settings::ClientAuth;
 use tokio::time::sleep;
-use tree::acl::{AclList, Identity, perms};
+use tree::acl::{Acl, AclList, Identity, perms};
 use tree::scheme::Schemes;
 
 use crate::caller::{Caller, Header};
+use crate::owner::OwnerKey;
 use crate::tls::{Certificate, Peer};
 use crate::{AdminState, host_name, query_current_status, query_status};
 
 /// The pause between two checks whether a member has joined a leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the checks of callers need besides the configuration.
+#[derive(Default)]
+pub struct AccessState {
+    pub(super) owner_key: OwnerKey,
+    last_acls: Mutex<LastAcls>,
+}
+
+/// The ACLs in the server's last status report, which is at most a few seconds old while the server responds. They let
+/// the web page work while it does not.
+#[derive(Clone)]
+pub(super) struct LastAcls {
+    pub root: AclList,
+    pub config: AclList,
+}
+
+impl Default for LastAcls {
+    /// Returns the ACLs of a new tree, which stand in until the data is loaded.
+    fn default() -> LastAcls {
+        LastAcls {
+            root: AclList::open(),
+            config: AclList::anyone(perms::READ),
+        }
+    }
+}
+
+impl AccessState {
+    /// Records the ACLs of a status report.
+    pub(super) fn on_report(&self, report: &StatusReport) {
+        *self.last_acls.lock().unwrap_or_else(PoisonError::into_inner) = LastAcls {
+            root: report.root_acl.clone(),
+            config: report.config_acl.clone(),
+        };
+    }
+
+    /// Returns the ACLs of the last status report.
+    pub(super) fn last_acls(&self) -> LastAcls {
+        self.last_acls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
 
 /// What a caller needs for a route. Each level includes the checks of the levels before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -35,11 +76,13 @@ pub(super) enum Access {
     Public,
     /// A known host name. These routes return statistics and change nothing.
     Status,
-    /// The authentication that the client port requires. These routes reveal nodes, paths, clients or settings.
+    /// What the client port requires for `cli top`: its authentication, and permission to read `/zookeeper/config`.
+    /// These routes reveal nodes, paths, clients, members or settings.
     Data,
-    /// A request that no other web site caused. These routes change nodes or statistics.
+    /// A request that no other web site caused, and for a command, its entry in the whitelist of the client port. These
+    /// routes change nodes or statistics.
     Change,
-    /// All permissions on the root node. These routes return or replace the whole tree, or disconnect clients.
+    /// An administrator. These routes return or replace the whole tree, or disconnect clients.
     Root,
 }
 
@@ -59,7 +102,7 @@ pub(super) enum Denied {
     UnknownHost,
     #[error(
         "ringkeeper.admin.loopbackOnly=true allows only health checks and metrics from other hosts: connect through \
-         127.0.0.1, or restrict the ACL of / and set it to false"
+         127.0.0.1, or set it to false"
     )]
     NotLoopback,
     #[error("cross-site requests cannot make changes: enter the URL directly")]
@@ -76,6 +119,13 @@ pub(super) enum Denied {
          the super user's password (superDigest)"
     )]
     NoEnforcedScheme(String),
+    #[error(
+        "authentication required: the ACL of /zookeeper/config restricts who may see clients and members. Present \
+         credentials that it allows, or the super user's password (superDigest)"
+    )]
+    NoConfigPermission,
+    #[error("{0} is not in the whitelist: add it to 4lw.commands.whitelist, or present the super user's password")]
+    NotWhitelisted(&'static str),
     #[error("the server is not responding")]
     Unavailable,
 }
@@ -84,7 +134,9 @@ impl Denied {
     /// Returns the HTTP status for this rejection on a route of the level `access`.
     pub(super) fn status(&self, access: Access) -> StatusCode {
         match self {
-            Denied::NoRootPermission | Denied::NotLoopback | Denied::CrossSite => StatusCode::FORBIDDEN,
+            Denied::NoRootPermission | Denied::NotLoopback | Denied::CrossSite | Denied::NotWhitelisted(_) => {
+                StatusCode::FORBIDDEN
+            }
             // On root routes, an administrator's password overrides the check of the host name. Those routes therefore
             // fall through to 401, which asks for credentials.
             Denied::UnknownHost if access != Access::Root => StatusCode::FORBIDDEN,
@@ -95,7 +147,10 @@ impl Denied {
 
     /// Whether a browser should ask for a password.
     pub(super) fn accepts_password(&self) -> bool {
-        matches!(self, Denied::NoClientCertificate | Denied::NoEnforcedScheme(_))
+        matches!(
+            self,
+            Denied::NoClientCertificate | Denied::NoEnforcedScheme(_) | Denied::NoConfigPermission
+        )
     }
 }
 
@@ -104,8 +159,8 @@ pub(super) struct AccessRequest<'r> {
     pub peer: &'r Peer,
     pub caller: &'r Caller,
     pub headers: &'r HeaderMap,
-    /// Whether the request is the command `ruok`, which health checks written for ZooKeeper use.
-    pub is_ruok: bool,
+    /// The short name of the request's command, if it is one.
+    pub word: Option<&'static str>,
 }
 
 /// Checks a request against the current configuration.
@@ -122,27 +177,59 @@ pub(super) async fn authorize(
     check_origin(config, attempt, access)?;
 
     let caller = attempt.caller;
-    let admission = admit(config, attempt, access);
-    if caller.has("super") {
+    if caller.is_super() {
         return Ok(());
     }
-    // `admission` is the result of the checks from which an administrator is exempt. A caller who failed them but sent
-    // a password may still be an administrator, which only the root's ACL can decide.
-    let may_be_overridden = admission.is_err() && caller.has("digest");
-    if access != Access::Root && !may_be_overridden {
-        return admission;
-    }
+    let admission = admit(config, attempt, access);
+    let is_admitted = admission.is_ok();
+    let Err(denied) = admission.and_then(|()| check_permissions(admin, config, attempt, access)) else {
+        return Ok(());
+    };
 
+    // The caller may still be an administrator, which only the root's ACL can decide. A password there also replaces
+    // the admission, because HTTP callers cannot use Kerberos.
+    let may_be_administrator = caller.has("digest") || (is_admitted && !caller.identities.is_empty());
+    if !may_be_administrator {
+        return Err(denied);
+    }
     let report = query_current_status(admin, FourLetterCommand::Ruok).await;
     let root_acl = report.ok_or(Denied::Unavailable)?.root_acl;
-    if grants_all_by_password(&root_acl, &caller.identities) {
-        return Ok(());
-    }
-    admission?;
-    if grants_all(&schemes(config), &root_acl, &caller.identities) {
+    let identities = &caller.identities;
+    let has_own_entries = is_admitted && grants_all(&schemes(config), &root_acl, identities);
+    if has_own_entries || grants_all_by_password(&root_acl, identities) {
         Ok(())
     } else {
-        Err(Denied::NoRootPermission)
+        Err(denied)
+    }
+}
+
+/// Whether a caller may see and do everything, given the root's ACL.
+pub(super) fn is_administrator(config: &Config, caller: &Caller, root_acl: &AclList) -> bool {
+    let identities = &caller.identities;
+    let is_admitted = meets_client_port_rules(&config.local, caller).is_ok();
+    let has_own_entries = is_admitted && grants_all(&schemes(config), root_acl, identities);
+    caller.is_super() || has_own_entries || grants_all_by_password(root_acl, identities)
+}
+
+/// Checks that the client port would allow the same to an admitted caller that is no administrator.
+fn check_permissions(
+    admin: &AdminState,
+    config: &Config,
+    attempt: &AccessRequest<'_>,
+    access: Access,
+) -> Result<(), Denied> {
+    if access == Access::Root {
+        return Err(Denied::NoRootPermission);
+    }
+    let config_acl = admin.access.last_acls().config;
+    if access >= Access::Data && !schemes(config).allow(&config_acl, perms::READ, &attempt.caller.identities) {
+        return Err(Denied::NoConfigPermission);
+    }
+    match attempt.word {
+        Some(word) if access == Access::Change && !config.local.whitelist.allows(word) => {
+            Err(Denied::NotWhitelisted(word))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -152,11 +239,12 @@ fn check_origin(config: &Config, attempt: &AccessRequest<'_>, access: Access) ->
         peer,
         caller,
         headers,
-        is_ruok,
+        word,
     } = *attempt;
     let operators = &config.local.operators;
     let is_restricted = operators.is_loopback_only && !is_loopback(peer.address);
-    if is_restricted && !is_ruok {
+    // Health checks that were written for ZooKeeper use `ruok`.
+    if is_restricted && word != Some("ruok") {
         return Err(Denied::NotLoopback);
     }
     if access == Access::Root {
@@ -210,16 +298,15 @@ fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
     host_name::is_known(host, config) || is_health_check
 }
 
-/// Logs a warning if callers on other hosts can download or change the data because of the root's ACL.
+/// Logs a warning if callers on other hosts can make themselves administrators, by changing the root's ACL.
 pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
     let operators = &admin.config.local.operators;
     let Some(address) = operators.admin.filter(|address| !is_loopback(address.ip())) else {
         return;
     };
-    let has_data_routes = operators.snapshot_enabled || operators.restore_enabled || operators.is_page_writable;
-    let has_risky_routes = has_data_routes || operators.balance_enabled;
+    let has_root_routes = operators.snapshot_enabled || operators.restore_enabled || operators.balance_enabled;
     let is_protected = operators.needs_certificate || operators.is_loopback_only;
-    if !has_risky_routes || is_protected {
+    if !has_root_routes || is_protected {
         return;
     }
 
@@ -230,17 +317,17 @@ pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
             _ => sleep(LEADER_POLL_INTERVAL).await,
         }
     };
-    if grants_all(&schemes(&admin.config), &root_acl, &[]) {
+    if schemes(&admin.config).allow(&root_acl, perms::ADMIN, &[]) {
         tracing::warn!(
-            "the admin port {address} is reachable from other hosts, and the ACL of the root znode is open to all: any \
-             caller can use the enabled routes to disconnect clients, or to download, change or replace the data, \
-             protected nodes included. Restrict the ACL of /, or set admin.serverAddress=127.0.0.1"
+            "the admin port {address} is reachable from other hosts, and any client may change the ACL of the root \
+             znode. A client that adds its own password there can download or replace all data. Remove the permission \
+             `a` of world:anyone on /, or set admin.serverAddress=127.0.0.1"
         );
     }
 }
 
 /// Checks that the client port would serve this caller.
-fn meets_client_port_rules(local: &LocalSettings, caller: &Caller) -> Result<(), Denied> {
+pub(super) fn meets_client_port_rules(local: &LocalSettings, caller: &Caller) -> Result<(), Denied> {
     if needs_client_certificate(local, caller.address) && !caller.has("x509") {
         return Err(Denied::NoClientCertificate);
     }
@@ -265,9 +352,12 @@ fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }
 
-/// Whether the ACL grants every permission. Each one may come from a different entry.
+/// Whether the entries other than `world:anyone` grant every permission. Each one may come from a different entry.
 fn grants_all(schemes: &Schemes, acl: &AclList, identities: &[Identity]) -> bool {
-    (0..perms::ALL.count_ones()).all(|bit| schemes.allow(acl, 1 << bit, identities))
+    let own: Vec<Acl> = acl.iter().filter(|entry| !entry.is_anyone()).cloned().collect();
+    // An empty list allows everything. So does `skipACL`, with which the client port protects nothing either.
+    let has_entries = !own.is_empty() || schemes.skip_acl;
+    has_entries && (0..perms::ALL.count_ones()).all(|bit| schemes.allow(&own, 1 << bit, identities))
 }
 
 /// Whether the entries with the hash of the caller's password grant every permission.
@@ -284,22 +374,27 @@ fn grants_all_by_password(acl: &AclList, identities: &[Identity]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tree::acl::Acl;
-
     use super::*;
+
+    const FIRST_PERMS: i32 = perms::READ | perms::WRITE;
+
+    /// Whether bob is an administrator, if `first` has two permissions on the root and bob's password has the others.
+    fn bob_has_all_with(first: Acl) -> bool {
+        let rest = Acl::new(perms::ALL & !FIRST_PERMS, "digest", "bob:x");
+        let bob = [Identity::new("digest", "bob:x"), Identity::new("sasl", "bob")];
+        grants_all(&Schemes::default(), &AclList::new(&[first, rest]), &bob)
+    }
 
     #[test]
     fn permissions_may_come_from_several_entries() {
-        let world_entry = Acl::new(perms::READ | perms::WRITE, "world", "anyone");
-        let user_entry = |id| Acl::new(perms::CREATE | perms::DELETE | perms::ADMIN, "digest", id);
-        let list = |id| AclList::new(&[world_entry.clone(), user_entry(id)]);
-        let bob = [Identity::new("digest", "bob:x")];
+        assert!(bob_has_all_with(Acl::new(FIRST_PERMS, "sasl", "bob")));
+        assert!(!bob_has_all_with(Acl::new(FIRST_PERMS, "sasl", "eve")));
+    }
 
-        assert!(grants_all(&Schemes::default(), &list("bob:x"), &bob));
-        assert!(!grants_all(&Schemes::default(), &list("eve:x"), &bob));
-        assert!(
-            !grants_all_by_password(&list("bob:x"), &bob),
-            "reading and writing are granted to the world"
-        );
+    #[test]
+    fn an_entry_for_anyone_makes_no_administrator() {
+        assert!(!bob_has_all_with(Acl::new(FIRST_PERMS, "world", "anyone")));
+        let anybody = [Identity::new("digest", "any:thing")];
+        assert!(!grants_all(&Schemes::default(), &AclList::open(), &anybody));
     }
 }

@@ -15,6 +15,7 @@ use std::net::{AddrParseError, IpAddr};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use config::{Audit, Auth};
+use http_client::owner_proof::Challenge;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use security::auth::{AuthOutcome, authenticate};
@@ -42,6 +43,8 @@ pub(super) struct Caller {
     /// The peer's address, or the one in `X-Forwarded-For` if the server trusts that header.
     pub address: IpAddr,
     pub header: Header,
+    /// Whether the caller has proved that it may read the server's files.
+    pub is_owner: bool,
     /// Includes an `ip` identity only if the header requests it.
     pub identities: Vec<Identity>,
     /// `user:password` of a `digest` or `Basic` header.
@@ -54,6 +57,7 @@ impl Caller {
         let mut caller = Caller {
             address: peer.address,
             header: Header::Missing,
+            is_owner: false,
             identities: Vec::new(),
             password: None,
         };
@@ -78,6 +82,11 @@ impl Caller {
         caller
     }
 
+    /// Whether the caller is an administrator whatever the ACLs are.
+    pub(super) fn is_super(&self) -> bool {
+        self.is_owner || self.has("super")
+    }
+
     /// Whether the caller has an identity of this scheme.
     pub(super) fn has(&self, scheme: &str) -> bool {
         self.identities.iter().any(|identity| &*identity.scheme == scheme)
@@ -97,6 +106,9 @@ impl Caller {
 
     fn format_names(&self, with_digest_users: bool) -> String {
         let mut names = Vec::new();
+        if self.is_owner {
+            names.push("owner".to_owned());
+        }
         for Identity { scheme, id } in &self.identities {
             match &**scheme {
                 "digest" if with_digest_users => {
@@ -169,11 +181,12 @@ fn last_forwarded_address(header: &[u8]) -> Result<IpAddr, AddrParseError> {
     last.trim().parse()
 }
 
-/// Authenticates arbitrary header values, for the fuzzer.
+/// Authenticates arbitrary header values, and parses them as a challenge, for the fuzzer.
 ///
 /// # Panics
 /// If they make the caller a super user, or give it a certificate's identity.
 pub(super) fn fuzz(bytes: &[u8], auth: &Auth) {
+    drop(serde_json::from_slice::<Challenge>(bytes));
     let Ok(value) = hyper::header::HeaderValue::from_bytes(bytes) else {
         return;
     };

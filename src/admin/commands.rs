@@ -14,12 +14,15 @@ use status::roles::Mode;
 use status::status_report::StatusReport;
 
 use crate::access::Access::{self, Change, Data, Status};
+use crate::caller::Caller;
 use crate::responses::{self, CommandError, Fields};
-use crate::{AdminResponse, AdminState, JSON, query_status};
+use crate::viewer::Viewer;
+use crate::{AdminResponse, AdminState, JSON};
 
 /// A command of the AdminServer.
 pub(super) struct Command {
-    /// The command's name and its abbreviations. Responses carry the first name.
+    /// The command's name and its abbreviations. Responses carry the first name. The last one is the four-letter
+    /// command, if there is one.
     pub names: &'static [&'static str],
     pub access: Access,
     handler: Handler,
@@ -84,7 +87,7 @@ pub(super) static ALL: &[Command] = &[
         Data,
         Local(responses::system_properties),
     ),
-    command(&["voting_view"], Status, Query(Ruok, responses::voting_view)),
+    command(&["voting_view"], Data, Query(Ruok, responses::voting_view)),
     command(
         &["watch_summary", "wchs"],
         Status,
@@ -114,15 +117,16 @@ pub(super) fn list(url: &str) -> String {
 }
 
 /// Runs a command. As in ZooKeeper, most failures have status 200 and an `error` field.
-pub(super) async fn run(admin: &AdminState, command: &Command, query: &str) -> AdminResponse {
+pub(super) async fn run(admin: &AdminState, caller: &Caller, command: &Command, query: &str) -> AdminResponse {
     let name = command.names[0];
+    let viewer = Viewer::new(admin, caller);
     let fields = match command.handler {
         Local(respond) => respond(admin, query),
-        Query(status_query, respond) => match query_status(admin, status_query).await {
+        Query(status_query, respond) => match viewer.report(status_query).await {
             Some(report) if report.mode != Mode::Idle => respond(admin, &report),
             _ => Err(CommandError::NotServing),
         },
-        QueryAlways(status_query, respond) => match query_status(admin, status_query).await {
+        QueryAlways(status_query, respond) => match viewer.report(status_query).await {
             Some(report) => respond(admin, &report),
             None => Err(CommandError::NotServing),
         },

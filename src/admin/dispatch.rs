@@ -3,6 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 
 use config::Config;
+use http_client::owner_proof::Endpoints;
+use http_server::Slot;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use metrics::prometheus;
@@ -16,10 +18,12 @@ use status::samples;
 use crate::access::{Access, AccessRequest, Denied, authorize};
 use crate::balance::{self, BalanceRoute};
 use crate::caller::{Caller, Header};
+use crate::owner::OwnerCheck;
 use crate::request_log::{self, Entry};
 use crate::restore::{self, PendingReply};
 use crate::route::{self, Route};
 use crate::tls::Peer;
+use crate::viewer::Viewer;
 use crate::{
     AdminResponse, AdminState, HTML, HttpPort, commands, log, log_start, not_responding, page, query_status, snapshot,
 };
@@ -28,6 +32,8 @@ use crate::{
 pub(super) struct Connection {
     port: HttpPort,
     peer: Peer,
+    owner_check: OwnerCheck,
+    slot: Slot,
     /// The last `/log` or `rebalance` request that was logged as a success. Callers repeat these requests every second,
     /// so an identical success on the same connection is not logged again.
     last_logged: Mutex<Option<Entry>>,
@@ -37,10 +43,12 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Creates the state of a connection that `peer` has opened to `port`.
-    pub(super) fn new(port: HttpPort, peer: Peer) -> Connection {
+    pub(super) fn new(port: HttpPort, peer: Peer, endpoints: Endpoints, slot: Slot) -> Connection {
         Connection {
             port,
             peer,
+            owner_check: OwnerCheck::new(endpoints),
+            slot,
             last_logged: Mutex::default(),
             pending_reply: Mutex::default(),
         }
@@ -58,18 +66,25 @@ impl Connection {
             return no_route(&request);
         }
 
-        let caller = Caller::new(&self.peer, request.headers(), &config.local.auth);
-        let is_ruok = command_name(route) == "ruok";
+        let mut caller = Caller::new(&self.peer, request.headers(), &config.local.auth);
+        caller.is_owner = self.owner_check.is_passed(request.headers());
         let attempt = AccessRequest {
             peer: &self.peer,
             caller: &caller,
             headers: request.headers(),
-            is_ruok,
+            word: match route {
+                Route::Command(command) => command.names.last().copied(),
+                _ => None,
+            },
         };
-        match authorize(admin, config, &attempt, access).await {
-            Ok(()) => self.run(admin, config, route, &caller, request).await,
-            Err(denied) => reject(config, route, access, &caller, &denied),
+        if let Err(denied) = authorize(admin, config, &attempt, access).await {
+            return reject(config, route, access, &caller, &denied);
         }
+        // Other callers must not be able to interrupt a backup by opening connections.
+        if access == Access::Root {
+            self.slot.keep();
+        }
+        self.run(admin, config, route, &caller, request).await
     }
 
     async fn run(
@@ -84,12 +99,13 @@ impl Connection {
         let query = request.uri().query().unwrap_or_default();
         let log_entry = || Entry::new(command_name(route), caller, config);
         match route {
-            Route::Metrics => metrics(admin).await,
+            Route::Metrics => metrics(admin, caller).await,
             Route::Live => live(admin).await,
             Route::Ready => ready(admin).await,
+            Route::OwnerChallenge => self.owner_check.answer(admin).await,
             Route::Page(route) => page::answer(admin, route, caller, request).await,
             Route::CommandList => AdminResponse::new(StatusCode::OK, HTML, commands::list(&operators.command_url)),
-            Route::Command(command) => commands::run(admin, command, query).await,
+            Route::Command(command) => commands::run(admin, caller, command, query).await,
             Route::UnknownCommand => {
                 let name_start = operators.command_url.len() + "/".len();
                 commands::unknown(&request.uri().path()[name_start..])
@@ -192,8 +208,8 @@ fn reject(config: &Config, route: Route, access: Access, caller: &Caller, denied
     }
 }
 
-async fn metrics(admin: &AdminState) -> AdminResponse {
-    let Some(report) = query_status(admin, FourLetterCommand::Mntr).await else {
+async fn metrics(admin: &AdminState, caller: &Caller) -> AdminResponse {
+    let Some(report) = Viewer::new(admin, caller).report(FourLetterCommand::Mntr).await else {
         return not_responding();
     };
     let text = samples::prometheus_text(&report.gauges, &report.metrics);

@@ -1,7 +1,7 @@
 //! The admin port and the metrics port: HTTP servers on a dedicated thread.
 //!
 //! `dispatch` handles each request: `route` finds its handler and access level, `caller` authenticates it, and `access`
-//! authorizes it.
+//! authorizes it. `viewer` removes from the response what the caller may not see.
 //!
 //! Invariant: a request costs the executors one status query, like a four-letter command. All text is formatted on this
 //! thread. Connections are closed when they are idle for `admin.idleTimeout`.
@@ -14,6 +14,7 @@ mod dispatch;
 mod host_name;
 mod log;
 mod log_start;
+mod owner;
 mod page;
 mod peers;
 mod request_log;
@@ -22,10 +23,11 @@ mod restore;
 mod route;
 mod snapshot;
 pub mod tls;
+mod viewer;
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -34,6 +36,8 @@ use client::connect_string::Address;
 use config::{Config, EffectiveSetting, LocalSettings};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
+use http_client::owner_proof::Endpoints;
+use http_server::Slot;
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue, STRICT_TRANSPORT_SECURITY};
 use hyper::{Response, StatusCode};
@@ -51,6 +55,7 @@ use status::status_report::StatusReport;
 use tokio::time::{sleep, timeout};
 use tree::code::Code;
 
+pub use access::AccessState;
 use balance::Balancing;
 use balance::messages::Rate;
 use dispatch::Connection;
@@ -102,6 +107,8 @@ pub struct AdminState {
     pub last_restore: Mutex<Option<Instant>>,
     /// Delays the restart after a restore until the response has been sent.
     pub restore_gate: RestoreGate,
+    /// What the checks of callers need besides the configuration.
+    pub access: AccessState,
     /// The metric history for the web page.
     pub record: PageHistory,
     /// TLS settings of the admin port.
@@ -324,12 +331,13 @@ async fn serve_port(admin: Arc<AdminState>, port: Port) {
     };
 
     if endpoint == Endpoint::Admin {
+        tokio::spawn(owner::write_key(Arc::clone(&admin)));
         tokio::spawn(access::warn_if_exposed(Arc::clone(&admin)));
         tokio::spawn(page::history::poll_server(Arc::clone(&admin)));
         tokio::spawn(balance::drain::run(Arc::clone(&admin)));
     }
-    http_server::accept(listener, |stream, peer| {
-        serve(Arc::clone(&admin), endpoint, stream, peer)
+    http_server::accept(listener, |stream, slot| {
+        serve(Arc::clone(&admin), endpoint, stream, slot)
     })
     .await;
 }
@@ -345,7 +353,10 @@ async fn handshake(port_tls: Option<&AdminTls>, stream: tokio::net::TcpStream) -
 }
 
 /// Serves one connection until it ends.
-async fn serve(admin: Arc<AdminState>, endpoint: Endpoint, mut stream: tokio::net::TcpStream, address: IpAddr) {
+async fn serve(admin: Arc<AdminState>, endpoint: Endpoint, mut stream: tokio::net::TcpStream, slot: Slot) {
+    let (Ok(caller), Ok(server)) = (stream.peer_addr(), stream.local_addr()) else {
+        return;
+    };
     let port_tls = endpoint.tls(&admin);
     let idle_timeout = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
     let header_timeout = if port_tls.is_some() {
@@ -369,11 +380,12 @@ async fn serve(admin: Arc<AdminState>, endpoint: Endpoint, mut stream: tokio::ne
         HttpPort::Metrics
     };
     let peer = Peer {
-        address,
+        // An IPv4 peer has its IPv4 address, also on an IPv6 socket.
+        address: caller.ip().to_canonical(),
         is_tls: matches!(stream, Stream::Tls(_)),
         certificate,
     };
-    let connection = Connection::new(port, peer);
+    let connection = Connection::new(port, peer, Endpoints { caller, server }, slot);
     let answer = |request| async {
         let response = connection.answer(&admin, request).await;
         response.into_response(port_tls.is_some())
@@ -401,7 +413,10 @@ async fn query_status(admin: &AdminState, command: FourLetterCommand) -> Option<
     let is_scan = command.scans_clients();
     let limit = if is_scan { SCAN_TIMEOUT } else { QUERY_TIMEOUT };
     match timeout(limit, admin.status_queries.request(command)).await {
-        Ok(Some(report)) if report.is_complete || !is_scan => Some(report),
+        Ok(Some(report)) if report.is_complete || !is_scan => {
+            admin.access.on_report(&report);
+            Some(report)
+        }
         _ => None,
     }
 }

@@ -6,19 +6,20 @@
 //! Invariant: once the new state is saved, the server stops, even if the caller has disconnected. It acknowledges no
 //! write to the old tree after the response.
 
+mod upload;
+
 use std::error::Error;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use codec::java_dir::{read_snapshot_file, version_dir};
+use codec::java_dir::read_snapshot_file;
+use codec::java_file::FileError;
 use config::Config;
 use data_dir::offline::restored;
 use data_dir::recovery::data_paths::is_restore_pending;
-use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use ids::Zxid;
@@ -29,13 +30,12 @@ use runtime::blocking::{BlockingError, ThreadPool};
 use serde_json::json;
 use status::command::FourLetterCommand;
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
-use tokio::time::timeout;
 
 use crate::request_log::Entry;
 use crate::{AdminResponse, AdminState, QUERY_TIMEOUT, commands, query_status};
+use upload::Upload;
 
 const COMMAND: &str = "restore";
-const UPLOAD_NAME: &str = "received";
 
 /// Ensures that a restore's response is sent after the server stops serving and before it restarts.
 #[derive(Clone, Default)]
@@ -76,6 +76,13 @@ enum RestoreError {
     RateLimited { wait_s: u64 },
     #[error("cannot write {path}: {source}")]
     Write { path: PathBuf, source: io::Error },
+    #[error("the upload is not a valid snapshot: {0}. Nothing was changed")]
+    Invalid(FileError),
+    #[error(
+        "the data directory has room to restore a snapshot of at most {len_max} bytes: free some space, or stop the \
+         server and run `ringkeeper restore`"
+    )]
+    TooLarge { len_max: u64 },
     #[error("the upload stalled for longer than admin.idleTimeout")]
     Stalled,
     #[error("the upload failed: {}", with_cause(.0))]
@@ -97,6 +104,7 @@ impl RestoreError {
             RestoreError::Disabled => StatusCode::SERVICE_UNAVAILABLE,
             RestoreError::InEnsemble => StatusCode::NOT_IMPLEMENTED,
             RestoreError::Busy | RestoreError::RateLimited { .. } => StatusCode::TOO_MANY_REQUESTS,
+            RestoreError::TooLarge { .. } => StatusCode::INSUFFICIENT_STORAGE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -139,12 +147,7 @@ pub(super) async fn answer(
 
 /// Receives and saves the snapshot, stops the server, and returns the restored zxid.
 async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zxid, RestoreError> {
-    let upload = Upload {
-        _running: admit(admin)?,
-        path: version_dir(&admin.config.local.data_dir).join(UPLOAD_NAME),
-    };
-    let idle_max = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
-    receive(&upload.path, body, idle_max).await?;
+    let upload = Upload::receive(admin, body, admit(admin)?).await?;
     let report = query_status(admin, FourLetterCommand::Srvr).await;
     let current_zxid = report.ok_or(RestoreError::NotResponding)?.summary.zxid;
 
@@ -154,7 +157,7 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
     let (sender, result) = oneshot::channel();
     // A large tree takes a while. Unlike this future, the thread is not cancelled when the caller disconnects.
     let work = move || {
-        let saved = save(&config, &upload.path, current_zxid);
+        let saved = save(&config, upload.path(), current_zxid);
         if saved.is_ok() {
             entry.succeeded();
         }
@@ -196,38 +199,6 @@ fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
     }
     *last = Some(Instant::now());
     Ok(running)
-}
-
-/// The uploaded file, which is removed however the restore ends.
-struct Upload {
-    path: PathBuf,
-    _running: OwnedMutexGuard<()>,
-}
-
-impl Drop for Upload {
-    fn drop(&mut self) {
-        // If this fails, the next upload overwrites the file.
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
-/// Writes the request's body to `path`.
-async fn receive(path: &Path, mut body: Incoming, idle_max: Duration) -> Result<(), RestoreError> {
-    let cannot_write = |source| RestoreError::Write {
-        path: path.to_owned(),
-        source,
-    };
-    let mut file = File::create(path).map_err(cannot_write)?;
-    loop {
-        let frame = match timeout(idle_max, body.frame()).await {
-            Ok(Some(frame)) => frame.map_err(RestoreError::Upload)?,
-            Ok(None) => return Ok(()),
-            Err(_) => return Err(RestoreError::Stalled),
-        };
-        if let Some(bytes) = frame.data_ref() {
-            file.write_all(bytes).map_err(cannot_write)?;
-        }
-    }
 }
 
 /// Saves the snapshot as the state for the next start, and returns its zxid.

@@ -3,6 +3,7 @@
 //! Invariant: a request reaches a handler only through [`resolve`], and every entry of the tables that it reads has an
 //! access level.
 
+use http_client::owner_proof::CHALLENGE_PATH;
 use hyper::Method;
 
 use crate::access::Access::{self, Change, Data, Public, Root, Status};
@@ -16,6 +17,7 @@ pub(super) enum Route {
     Metrics,
     Live,
     Ready,
+    OwnerChallenge,
     Page(PageRoute),
     CommandList,
     Command(&'static Command),
@@ -55,10 +57,11 @@ const fn post(path: &'static str, route: Route, access: Access) -> Entry {
 }
 
 /// Routes with a fixed path.
-static FIXED: [Entry; 13] = [
+static FIXED: [Entry; 14] = [
     get("/metrics", Route::Metrics, Public),
     get("/live", Route::Live, Public),
     get("/ready", Route::Ready, Public),
+    get(CHALLENGE_PATH, Route::OwnerChallenge, Status),
     // A browser asks for a password when it loads the page, and sends it with the page's other requests.
     get("/", Route::Page(PageRoute::Html), Data),
     get("/page/now", Route::Page(PageRoute::Now), Data),

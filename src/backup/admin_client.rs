@@ -2,8 +2,8 @@
 //!
 //! A response that is read into memory is limited to `BODY_LEN_MAX` bytes.
 //!
-//! The public functions return their errors as text, because their signatures are part of the stable Rust API that
-//! COMPATIBILITY.md lists. `admin_request` has functions with a typed error.
+//! Each new connection begins with the [proof](http_client::owner_proof) that this process may read the server's files,
+//! if it may.
 
 pub(crate) mod error;
 
@@ -14,6 +14,7 @@ use client::connect_string::Address;
 use client::transport;
 use client::wrong_port::{Port, diagnose};
 use http_client::Connection;
+use http_client::owner_proof::{CHALLENGE_PATH, Challenge, Endpoints, PROOF_HEADER};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::http::request::Builder;
@@ -27,6 +28,8 @@ use self::error::{ConnectionError, RequestError};
 
 const JSON: &str = "application/json";
 const BODY_LEN_MAX: usize = 256 << 20;
+/// The most bytes of a challenge, which contains a path.
+const CHALLENGE_LEN_MAX: usize = 16 << 10;
 /// The default timeout for a response from the server.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -56,6 +59,8 @@ pub struct AdminClient {
     authorization: Option<HeaderValue>,
     /// The connection of the last response, which is kept for reuse.
     connection: Option<Connection>,
+    /// The proof that this process may read the server's files, for the connection that was opened last.
+    owner_proof: Option<String>,
 }
 
 impl AdminClient {
@@ -67,6 +72,7 @@ impl AdminClient {
             host: address.to_owned(),
             authorization: None,
             connection: None,
+            owner_proof: None,
         }
     }
 
@@ -185,8 +191,13 @@ impl AdminClient {
         time_limit: Duration,
     ) -> Result<Response<Incoming>, RequestError> {
         let stream = self.connect().await?;
-        let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
-        let sent = match start_http(stream, host).await {
+        let opened = match self.open_challenged(stream, time_limit).await {
+            Ok(Some(connection)) => Ok(connection),
+            // ZooKeeper may close a connection after a request for a route that it lacks.
+            Ok(None) => start_http(self.connect().await?, self.host_name()).await,
+            Err(error) => Err(error),
+        };
+        let sent = match opened {
             Ok(connection) => self.send_on(connection, request, body, time_limit).await,
             Err(error) => Err(error),
         };
@@ -200,6 +211,41 @@ impl AdminClient {
         }
     }
 
+    /// Starts HTTP, and answers the server's challenge. Returns `None` if the server has sent none.
+    async fn open_challenged(
+        &mut self,
+        stream: TcpStream,
+        time_limit: Duration,
+    ) -> Result<Option<Connection>, ConnectionError> {
+        let endpoints = endpoints(&stream)?;
+        let mut connection = start_http(stream, self.host_name()).await?;
+        let challenge = timeout(time_limit, self.fetch_challenge(&mut connection)).await??;
+        self.owner_proof = challenge.as_ref().and_then(|challenge| challenge.answer(endpoints));
+        Ok(challenge.map(|_| connection))
+    }
+
+    /// Requests a challenge. ZooKeeper and Ringkeeper 0.5.0 have none.
+    async fn fetch_challenge(&self, connection: &mut Connection) -> Result<Option<Challenge>, ConnectionError> {
+        let request = self.with_headers(Request::get(CHALLENGE_PATH));
+        let response = connection.send(request, Bytes::new()).await?;
+        let body = http_client::read_body(response, CHALLENGE_LEN_MAX).await;
+        Ok(body.ok().and_then(|body| serde_json::from_slice(&body).ok()))
+    }
+
+    /// Adds the headers that every request with credentials has.
+    fn with_headers(&self, request: Builder) -> Builder {
+        let request = request.header(HOST, &self.host);
+        match &self.authorization {
+            Some(authorization) => request.header(AUTHORIZATION, authorization),
+            None => request,
+        }
+    }
+
+    /// Returns the client's own address without its port.
+    fn host_name(&self) -> &str {
+        self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
+    }
+
     /// Sends a request on `connection`, which is kept for the next request if this one succeeds.
     async fn send_on(
         &mut self,
@@ -208,9 +254,9 @@ impl AdminClient {
         body: Bytes,
         time_limit: Duration,
     ) -> Result<Response<Incoming>, ConnectionError> {
-        let mut request = request.header(HOST, &self.host);
-        if let Some(authorization) = &self.authorization {
-            request = request.header(AUTHORIZATION, authorization);
+        let mut request = self.with_headers(request);
+        if let Some(proof) = &self.owner_proof {
+            request = request.header(PROOF_HEADER, proof);
         }
         let response = timeout(time_limit, connection.send(request, body)).await??;
         self.connection = Some(connection);
@@ -262,8 +308,9 @@ impl AdminClient {
         let stream = TcpStream::connect((&*address.host, address.port))
             .await
             .map_err(ConnectionError::Socket)?;
+        let endpoints = endpoints(&stream)?;
         // Send the IP address as the `Host` header: the server rejects unknown host names, but accepts any IP address.
-        self.host = stream.peer_addr().map_err(ConnectionError::Socket)?.to_string();
+        self.host = endpoints.server.to_string();
 
         let exchange = async {
             let mut connection = start_http(stream, &location.host).await?;
@@ -271,7 +318,7 @@ impl AdminClient {
             let response = connection.send(request, Bytes::new()).await?;
             Ok((connection, response))
         };
-        let (connection, response) = match exchange.await {
+        let (mut connection, response) = match exchange.await {
             Ok(exchanged) => exchanged,
             Err(error) => return Err(explain(&address.to_string(), error).await),
         };
@@ -281,8 +328,19 @@ impl AdminClient {
             return Err(ConnectionError::OtherServer);
         }
         read_in_time(response).await?;
+
+        let challenge = self.fetch_challenge(&mut connection).await?;
+        self.owner_proof = challenge.and_then(|challenge| challenge.answer(endpoints));
         Ok(connection)
     }
+}
+
+/// Returns the addresses of a connection to an admin port.
+fn endpoints(stream: &TcpStream) -> Result<Endpoints, ConnectionError> {
+    Ok(Endpoints {
+        caller: stream.local_addr().map_err(ConnectionError::Socket)?,
+        server: stream.peer_addr().map_err(ConnectionError::Socket)?,
+    })
 }
 
 /// Starts TLS, if it is enabled, and HTTP.

@@ -1,7 +1,7 @@
 //! Requests to an admin port whose whole response is read into memory.
 //!
-//! [`AdminClient::get`] and [`AdminClient::post`] are part of the stable Rust API, so their errors must stay text,
-//! which names the server only in some cases. The functions here return a typed error that always names the server.
+//! The errors of [`AdminClient::get`] and [`AdminClient::post`] are text, which names the server only in some cases.
+//! The functions here return a typed error that always names the server.
 
 use std::fmt;
 use std::time::Duration;

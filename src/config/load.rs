@@ -220,11 +220,15 @@ fn names_of(key: &keys::Key, settings: &Settings) -> Vec<String> {
         .collect()
 }
 
-/// Returns the text of a zoo.cfg without the lines that contain secrets, or `None` if it cannot be read.
+/// Returns the text of a zoo.cfg without its secrets, or `None` if it cannot be read. All comments are removed too,
+/// because any of them may hold an earlier password.
 pub fn without_secrets(file: &Path) -> Option<String> {
     let bytes = user_file::read(file, TEXT_LEN_MAX).ok()?;
     let text = properties::without(&bytes, keys::is_secret).ok()?;
-    Some(String::from_utf8_lossy(&text).into_owned())
+    let text = String::from_utf8_lossy(&text);
+    let is_comment = |line: &str| line.trim_start().starts_with(['#', '!']);
+    let lines = text.split_inclusive(['\n', '\r']);
+    Some(lines.filter(|line| !is_comment(line)).collect())
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! The HTTP/1 server of the admin port and of the metrics ports. It runs on tokio.
 //!
-//! Invariant: a port has at most [`CONNECTIONS_MAX`] connections, each with a limited lifetime.
+//! Invariant: a port has at most [`CONNECTIONS_MAX`] connections, each with a limited lifetime. Idle or slow ones
+//! never keep a new one waiting.
+
+mod slots;
 
 use std::convert::Infallible;
 use std::error::Error;
 use std::io;
-use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::{Body, Incoming};
@@ -18,8 +19,11 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use proto::proxy_protocol::{FIXED_LEN, Header};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, Interest};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
+
+pub use slots::Slot;
+use slots::Slots;
 
 /// The most connections of one port.
 pub const CONNECTIONS_MAX: usize = 64;
@@ -32,20 +36,24 @@ const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The pause before an incomplete PROXY protocol header is examined again. Peeking does not wait for further bytes.
 const PEEK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Spawns the task that `start` returns for each connection. An IPv4 peer has its IPv4 address, also on an IPv6 socket.
-/// Runs until the process exits.
-pub async fn accept<F: Future + Send + 'static>(listener: TcpListener, start: impl Fn(TcpStream, IpAddr) -> F) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-        let Ok((stream, peer)) = listener.accept().await else {
+/// Spawns the task that `start` returns for each connection. The task is cancelled if a newer connection needs its
+/// [`Slot`]. Runs until the process exits.
+pub async fn accept<F>(listener: TcpListener, start: impl Fn(TcpStream, Slot) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let mut slots = Slots::default();
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
             sleep(ACCEPT_RETRY_PAUSE).await;
             continue;
         };
-        let task = start(stream, peer.ip().to_canonical());
-        tokio::spawn(async move {
-            task.await;
-            drop(slot);
-        });
+        slots.make_room().await;
+        let slot = Slot::default();
+        let task = tokio::spawn(start(stream, slot.clone()));
+        slots.add(slot, task);
+        // Let the connection begin its request before a burst of later ones is accepted.
+        yield_now().await;
     }
 }
 

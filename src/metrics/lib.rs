@@ -126,6 +126,12 @@ impl Metrics {
         lag.ms.add(ms);
     }
 
+    /// Removes the metrics that are named after top-level znodes.
+    pub fn clear_namespaces(&mut self) {
+        self.over_quota.clear();
+        self.namespaces = Namespaces::default();
+    }
+
     /// Counts a request for `path` that was rejected by a hard quota.
     pub fn over_quota(&mut self, path: &str) {
         let namespace = namespaces::quota_key(path.split('/').nth(1).unwrap_or_default());

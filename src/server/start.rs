@@ -14,7 +14,7 @@ use std::sync::Mutex;
 
 use admin::balance::Balancing;
 use admin::tls::AdminTls;
-use admin::{AdminState, PageHistory, RestoreGate};
+use admin::{AccessState, AdminState, PageHistory, RestoreGate};
 use client::transport;
 use config::auto_limits::Copies;
 use config::{AddedSettings, AdminTlsSettings, Config, EffectiveSetting, TlsStores, without_secrets};
@@ -214,6 +214,7 @@ fn admin_state(
         last_snapshot: Mutex::default(),
         last_restore: Mutex::default(),
         restore_gate,
+        access: AccessState::default(),
         record: PageHistory::default(),
         balancing: Balancing::default(),
     })

@@ -29,6 +29,8 @@ pub struct DiskSpace {
     are_gaps_rationed: AtomicBool,
     obstacle: Mutex<Option<WriteRefusal>>,
     free_bytes: Mutex<FreeBytes>,
+    /// `None` if the free space is unknown or unlimited.
+    spare_bytes: Mutex<Option<u64>>,
 }
 
 /// The free space at the last check. A value is `None` if it is unknown or unlimited.
@@ -129,6 +131,17 @@ impl DiskSpace {
     /// Sets [`free_bytes`](DiskSpace::free_bytes).
     pub fn set_free_bytes(&self, free_bytes: FreeBytes) {
         *self.free_bytes.lock().unwrap_or_else(PoisonError::into_inner) = free_bytes;
+    }
+
+    /// Returns the space in the data directory that neither the log nor the next snapshot needed at the last check.
+    pub fn spare_bytes(&self) -> u64 {
+        let spare_bytes = self.spare_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        spare_bytes.unwrap_or(u64::MAX)
+    }
+
+    /// Sets [`spare_bytes`](DiskSpace::spare_bytes).
+    pub fn set_spare_bytes(&self, bytes: u64) {
+        *self.spare_bytes.lock().unwrap_or_else(PoisonError::into_inner) = Some(bytes);
     }
 
     /// Returns why the server cannot free enough disk space, or `None` if it has enough.

@@ -28,6 +28,7 @@ pub mod shedding;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use metrics::Metrics;
+use status::visibility::ReachQueries;
 
 use client_limits::ClientLimits;
 use compaction::Compaction;
@@ -74,6 +75,8 @@ pub struct Shared {
     pub compaction: Compaction,
     /// Until when the executors poll for work.
     pub polling: polling::Polling,
+    /// Asks a frontend which paths a caller of the admin port may see.
+    pub reach_queries: ReachQueries,
     trace_mask: AtomicI64,
 }
 
@@ -95,6 +98,7 @@ impl Shared {
             disk_space: DiskSpace::default(),
             polling: polling::Polling::default(),
             compaction: Compaction::default(),
+            reach_queries: ReachQueries::default(),
             trace_mask: AtomicI64::new(trace_mask),
         }
     }

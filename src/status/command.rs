@@ -106,6 +106,12 @@ impl FourLetterCommand {
         matches!(self, Cons | Crst | Dump | Stat | Wchc | Wchp | Wchs)
     }
 
+    /// Returns whether the output has the paths of znodes.
+    pub const fn lists_paths(self) -> bool {
+        use FourLetterCommand::{Dump, Wchc, Wchp};
+        matches!(self, Dump | Wchc | Wchp)
+    }
+
     /// Returns whether a member without a leader refuses the command.
     pub const fn needs_a_leader(self) -> bool {
         use FourLetterCommand::{Conf, Cons, Crst, Dirs, Dump, Hash, Mntr, Srst, Srvr, Stat, Wchc, Wchp, Wchs};

@@ -14,3 +14,4 @@ pub mod scan;
 pub mod status_report;
 pub mod text;
 pub mod top;
+pub mod visibility;

@@ -29,6 +29,8 @@ pub struct StatusReport {
     pub data_bytes: u64,
     /// The ensemble's membership, as stored in the configuration znode.
     pub membership: Vec<u8>,
+    /// The ACL of the configuration znode.
+    pub config_acl: AclList,
     /// The ACL of the root node.
     pub root_acl: AclList,
     /// The gauge lines of `mntr`, that is, everything except `metrics`.

@@ -1,4 +1,9 @@
 //! A minimal HTTP client. It sends one request on each connection, and reads until the server closes it.
+//!
+//! A request with credentials is an operator's. Like our commands, it also proves that this process may read the
+//! server's files, if the server offers that.
+
+pub mod owner;
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -22,30 +27,48 @@ pub fn get(address: SocketAddr, path: &str) -> (u16, String) {
     as_text(get_as(address, path, None))
 }
 
-/// Sends a GET request with an optional `Authorization` header. HTTP/1.0 keeps the body free of chunk headers.
+/// Sends a GET request with an optional `Authorization` header, and with that header also the owner's proof.
 ///
 /// # Panics
 /// If there is no response.
 pub fn get_as(address: SocketAddr, path: &str, auth: Option<&str>) -> Response {
-    let authorization = match auth {
-        Some(auth) => format!("Authorization: {auth}\r\n"),
-        None => String::new(),
-    };
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{authorization}\r\n");
+    match auth {
+        Some(auth) => exchange_as_owner(address, &format!("GET {path}"), auth, b""),
+        None => exchange(
+            address,
+            format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes(),
+        ),
+    }
+}
+
+/// Sends a GET request with an `Authorization` header, as a caller that cannot read the server's files.
+///
+/// # Panics
+/// If there is no response.
+pub fn get_without_proof(address: SocketAddr, path: &str, auth: &str) -> Response {
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: {auth}\r\n\r\n");
     exchange(address, request.as_bytes())
 }
 
-/// Sends a POST request that is authorized by its IP address, and returns the status and the body.
+/// Sends a POST request with the owner's proof, and returns the status and the body. ZooKeeper authorizes it by its IP
+/// address.
 ///
 /// # Panics
 /// If there is no response, or it is not text.
 pub fn post(address: SocketAddr, path: &str, body: &[u8]) -> (u16, String) {
-    let head = format!(
-        "POST {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
-        body.len()
-    );
-    let request = [head.as_bytes(), body].concat();
-    as_text(exchange(address, &request))
+    as_text(exchange_as_owner(address, &format!("POST {path}"), "ip", body))
+}
+
+/// Sends a request for `route`, which is a method and a path. HTTP/1.0 keeps the response free of chunk headers.
+fn exchange_as_owner(address: SocketAddr, route: &str, auth: &str, body: &[u8]) -> Response {
+    let sent = owner::connect(address).and_then(|(stream, proof)| {
+        let head = format!(
+            "{route} HTTP/1.0\r\nHost: {address}\r\nAuthorization: {auth}\r\n{proof}Content-Length: {}\r\n\r\n",
+            body.len()
+        );
+        exchange_on(stream, &[head.as_bytes(), body].concat())
+    });
+    sent.unwrap_or_else(|error| panic!("no HTTP response from {address}: {error}"))
 }
 
 /// Sends the bytes of a request.
@@ -61,7 +84,14 @@ pub fn exchange(address: SocketAddr, request: &[u8]) -> Response {
 /// # Errors
 /// The connection fails, or the response is not HTTP.
 pub fn try_exchange(address: SocketAddr, request: &[u8]) -> io::Result<Response> {
-    let mut stream = TcpStream::connect(address)?;
+    exchange_on(TcpStream::connect(address)?, request)
+}
+
+/// Sends the bytes of a request on an open connection.
+///
+/// # Errors
+/// As for [`try_exchange`].
+pub fn exchange_on(mut stream: TcpStream, request: &[u8]) -> io::Result<Response> {
     stream.set_read_timeout(Some(LIMIT))?;
     stream.write_all(request)?;
 

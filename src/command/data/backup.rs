@@ -66,8 +66,8 @@ pub struct Arguments {
     dir: PathBuf,
     #[command(flatten)]
     targets: Targets,
-    /// Credentials with all permissions on the root znode, as in digest:super:password or sasl:user:password. By
-    /// default, the client is identified by its IP address, which a server that requires authentication rejects.
+    /// Credentials of an administrator, as in digest:super:password or sasl:user:password. On the server's host, root
+    /// and the server's user need none.
     #[arg(long, value_name = "SCHEME:CREDENTIALS", value_parser = AuthParser, env = "RINGKEEPER_BACKUP_AUTH", hide_env_values = true)]
     auth: Option<Auth>,
     /// File that contains SCHEME:CREDENTIALS, which keeps the password out of the process list. Takes precedence over

@@ -23,6 +23,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The server's reason if the credentials are valid, but lack a permission. The text is ZooKeeper's.
 const LACKS_PERMISSION: &str = "Not authorized";
 
+const CREDENTIALS_ADVICE: &str = "Run the command on the server's host as root or as the server's user, or pass an \
+                                  administrator's credentials in --auth-file";
+
 /// Why a command failed. Each text begins with the server's address.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
@@ -48,8 +51,7 @@ pub struct AdminPort {
 }
 
 impl AdminPort {
-    /// Creates a client that is not yet connected. Without credentials, the server identifies the caller by its IP
-    /// address.
+    /// Creates a client that is not yet connected.
     pub fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, AdminError> {
         let value = authorization(credentials.0.as_ref());
         let header =
@@ -90,7 +92,7 @@ impl AdminPort {
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
         match (status, fields["error"].as_str()) {
             (_, Some(reason)) if is_about_credentials(status, reason) => Err(AdminError::Rejected(format!(
-                "{address}: {reason}. The command needs all permissions on the znode /: check the credentials in --auth-file"
+                "{address}: {reason}. {CREDENTIALS_ADVICE}"
             ))),
             (status, Some(reason)) if status.is_client_error() => {
                 Err(AdminError::Rejected(format!("{address}: {reason}")))

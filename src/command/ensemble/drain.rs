@@ -29,7 +29,8 @@ const LEADER_ADVICE: &str = " Another voter must be in step, have disk space, an
 /// The member hands over leadership, fails /ready, refuses new sessions, and closes its connections gradually. It
 /// remains a member of the ensemble. The drain lasts until it is undone or the server restarts.
 ///
-/// The credentials need all permissions on the root znode. By default, the caller is identified by its IP address.
+/// On the member's host, root and the server's user need no credentials. Other callers need those of an administrator,
+/// such as the super user.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 0 once the member has no clients and is not the leader, and with 1 otherwise.

@@ -32,7 +32,8 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 ///
 /// Only the selected members close connections. All other members are still destinations.
 ///
-/// The credentials need all permissions on the root znode. By default, the caller is identified by its IP address.
+/// On the member's host, root and the server's user need no credentials. Other callers need those of an administrator,
+/// such as the super user.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 0 if the members end within 10 % or 4 connections of each other, and with 1 otherwise.

@@ -1,7 +1,7 @@
 //! The options that select the servers of `drain`, `rebalance` and `backup`, which work through admin ports.
 //!
-//! Invariant: `RINGKEEPER_CONNECT` is read only to look up members. It never redirects a command that names an address,
-//! or that defaults to the server on this host.
+//! Invariant: as for every other command, `--server` takes precedence over `RINGKEEPER_CONNECT`, and that over the
+//! server on this host.
 
 pub mod locate;
 
@@ -13,7 +13,6 @@ use clap::Args;
 use client::connect_string::{Address, ConnectString, ConnectStringError};
 use client::transport;
 use hyper::Uri;
-use output::errln;
 
 use locate::LocateError;
 
@@ -23,8 +22,8 @@ const LOCAL_ADMIN_PORT: &str = "127.0.0.1:8080";
 
 #[derive(Debug, Args)]
 pub struct Targets {
-    /// The servers to use: a connect string, or admin addresses or URLs. The default is the server on this host
-    /// (127.0.0.1:8080). With --all or --member, it is RINGKEEPER_CONNECT, or else 127.0.0.1:2181.
+    /// The servers to use: a connect string, or admin addresses or URLs. [environment: RINGKEEPER_CONNECT] [default:
+    /// 127.0.0.1:2181, or the admin port 127.0.0.1:8080 if no Ringkeeper responds there]
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT…]")]
     server: Vec<Servers>,
     /// Use all members of the ensemble, not only those in --server.
@@ -55,8 +54,8 @@ pub enum TargetError {
 impl Targets {
     /// Returns a client for each selected server, and at least one.
     pub fn clients(&self) -> Result<Vec<AdminClient>, TargetError> {
+        let servers = ensemble(&self.server)?;
         if self.all || !self.member.is_empty() {
-            let servers = ensemble(&self.server)?;
             let ids = if self.all {
                 locate::member_ids(&servers)?
             } else {
@@ -66,14 +65,13 @@ impl Targets {
             return Ok(ids.into_iter().map(|id| member(servers.clone(), id)).collect());
         }
 
-        if self.server.is_empty() {
-            if connect_variable().is_some() {
-                errln!("warning: using the server at {LOCAL_ADMIN_PORT}; to use {VARIABLE}, pass --all or --member");
-            }
+        // ZooKeeper cannot be asked for its admin port, and a local server may have another client port or need TLS there.
+        let is_default = self.server.is_empty() && connect_variable().is_none();
+        if is_default && !servers.iter().any(locate::is_client_port) {
             return Ok(vec![AdminClient::new(LOCAL_ADMIN_PORT)]);
         }
         let client = |server: Address| AdminClient::new(&server.to_string()).with_locator(locate::any_port(server));
-        Ok(addresses(&self.server)?.into_iter().map(client).collect())
+        Ok(servers.into_iter().map(client).collect())
     }
 }
 
@@ -118,7 +116,7 @@ impl FromStr for Servers {
     }
 }
 
-/// Returns the servers at which members are looked up.
+/// Returns the servers in `option`, or else those in the environment, or else the one on this host.
 pub fn ensemble(option: &[Servers]) -> Result<Vec<Address>, TargetError> {
     if !option.is_empty() {
         return addresses(option);
@@ -205,7 +203,6 @@ mod tests {
 
     #[test]
     fn connect_strings_and_urls_are_accepted() {
-        assert_eq!(names(&[]).unwrap(), [LOCAL_ADMIN_PORT]);
         assert_eq!(names(&["a:1, b/x,y", "", "c:3"]).unwrap(), ["a:1", "b:2181", "c:3"]);
         assert_eq!(names(&["http://[::1]:1/#tree,b:2"]).unwrap(), ["[::1]:1", "b:2"]);
     }

@@ -56,9 +56,9 @@ pub(super) const KEYS: &[Key] = &[
          are allowed by default, unless both `admin.snapshot.enabled` and `admin.restore.enabled` are false.",
     ),
     key("admin.snapshot.enabled", Property, ValueKind::Bool, "true")
-        .about("Lets a user with all permissions on the root znode download a snapshot from the admin port."),
+        .about("Lets an administrator download a snapshot from the admin port."),
     key("admin.restore.enabled", Property, ValueKind::Bool, "true")
-        .about("Lets a user with all permissions on the root znode restore a snapshot through the admin port."),
+        .about("Lets an administrator restore a snapshot through the admin port."),
     key("admin.rateLimiterIntervalInMS", Property, natural("ms"), "300000")
         .about("The minimum interval between restores; snapshot downloads read it as µs, as in ZooKeeper 3.9."),
     key("audit.enable", Property, ValueKind::Bool, "false")

@@ -17,6 +17,8 @@ use tracing_subscriber::layer::Context;
 const EVENTS_MAX: usize = 100;
 /// The maximum length of an event's text in bytes.
 const TEXT_LEN_MAX: usize = 1000;
+/// The only fields in which a warning may name a znode.
+const PATH_FIELDS: [&str; 2] = ["path", "growing"];
 
 static RECENT_EVENTS: Mutex<RecentEvents> = Mutex::new(RecentEvents {
     count: 0,
@@ -37,8 +39,19 @@ pub struct Warning {
     pub at_ms: i64,
     /// Whether it is an error.
     pub is_error: bool,
-    /// The message, followed by its fields.
+    /// The message, followed by its fields other than the one with a path.
     pub text: String,
+    /// The field with a path. It is kept apart, because it may name a znode that not every reader may see.
+    pub field: Option<PathField>,
+}
+
+/// A field of an event whose value is a path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PathField {
+    /// The field's name.
+    pub name: &'static str,
+    /// The field's value, without quotes.
+    pub path: String,
 }
 
 fn recent_events() -> MutexGuard<'static, RecentEvents> {
@@ -71,6 +84,7 @@ impl<S: Subscriber> Layer<S> for RecentLayer {
             at_ms: Timestamp::now().as_millisecond(),
             is_error: level == Level::ERROR,
             text: truncate(text.message + &text.fields),
+            field: text.path_field,
         };
 
         let mut recent = recent_events();
@@ -96,6 +110,7 @@ fn truncate(mut text: String) -> String {
 struct Text {
     message: String,
     fields: String,
+    path_field: Option<PathField>,
 }
 
 impl Visit for Text {
@@ -104,6 +119,13 @@ impl Visit for Text {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        if PATH_FIELDS.contains(&field.name()) {
+            self.path_field = Some(PathField {
+                name: field.name(),
+                path: truncate(format!("{value:?}").trim_matches('"').to_owned()),
+            });
+            return;
+        }
         // Writing into a String cannot fail.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
@@ -138,6 +160,7 @@ mod tests {
 
         let last = kept.last().unwrap();
         assert!(last.is_error, "{last:?}");
+        assert_eq!(last.field.as_ref().unwrap().path, "/ä");
         assert!(last.text.len() <= TEXT_LEN_MAX + '…'.len_utf8(), "{last:?}");
     }
 }

@@ -12,10 +12,12 @@ use process::reload::Reloads;
 use runtime::clock::Now;
 use runtime::request_channel::RequestChannel;
 use runtime::sleep;
+use runtime::work::Slice;
 use shared::channels::{NodeQuery, NodeView};
 use shared::shedding::{ShedOrder, ShedOutcome};
 use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
+use status::visibility::{Reach, ReachQuery};
 use tree::code::Code;
 
 use super::compaction;
@@ -25,6 +27,7 @@ use crate::frontend::connection::budget::CHECK_INTERVAL;
 use crate::frontend::context::Context;
 use crate::frontend::inspect::browse::Browsing;
 use crate::frontend::inspect::status_query::{Requester, STATUS_QUERY_TIMEOUT};
+use crate::frontend::inspect::visibility;
 use crate::mailbox::messages::ToReplica;
 
 /// Builds the replies that have waited, slice by slice. The end of each turn wakes this task again if more are due.
@@ -91,6 +94,31 @@ pub async fn serve_node_queries(roles: Rc<Roles>, channel: RequestChannel<NodeQu
         let request = channel.next().await;
         runtime::spawn(browse(Rc::clone(&roles), request.body, request.reply)).detach();
     }
+}
+
+/// Serves the admin thread's queries about the paths that a caller may see, concurrently.
+pub async fn serve_reach_queries(roles: Rc<Roles>) {
+    let channel = roles.frontend().context().shared.reach_queries.clone();
+    loop {
+        let request = channel.next().await;
+        runtime::spawn(follow_paths(Rc::clone(&roles), request.body, request.reply)).detach();
+    }
+}
+
+/// Handles one query about paths, in slices.
+async fn follow_paths(roles: Rc<Roles>, query: ReachQuery, reply: oneshot::Sender<Vec<(String, Reach)>>) {
+    let mut reaches = Vec::with_capacity(query.paths.len());
+    let mut slice = Slice::begin();
+    for path in query.paths {
+        if slice.is_used_up() {
+            runtime::yield_now().await;
+            slice = Slice::begin();
+        }
+        let reach = visibility::reach(&path, &query.identities, roles.frontend().context());
+        reaches.push((path, reach));
+    }
+    // The admin thread may have given up.
+    drop(reply.send(reaches));
 }
 
 /// Applies reloaded settings.

@@ -220,6 +220,7 @@ impl<H: Host> ExecutorState<H> {
         runtime::spawn(frontend_tasks::serve_status_queries(Rc::clone(roles), status_queries)).detach();
         let node_queries = self.context.node_queries.clone();
         runtime::spawn(frontend_tasks::serve_node_queries(Rc::clone(roles), node_queries)).detach();
+        runtime::spawn(frontend_tasks::serve_reach_queries(Rc::clone(roles))).detach();
 
         roles.frontend().open();
         self.accepting = Some(runtime::spawn(connections.accept(listeners, sockets.hand_over)));

@@ -214,6 +214,7 @@ impl<H: Host> SpaceKeeper<H> {
             survey.ample_bytes()
         };
         self.shared.disk_space.set_ample_bytes(ample_bytes);
+        self.shared.disk_space.set_spare_bytes(survey.spare_bytes());
         space.is_short.set(survey.is_tight());
         space.log_bytes_max.set(Some(survey.log_bytes_max()));
     }

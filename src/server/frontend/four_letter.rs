@@ -221,7 +221,7 @@ impl<'a> Reporter<'a> {
             _ => Vec::new(),
         };
         let tree = self.context.tree.borrow();
-        let root = tree.get(tree::path::ROOT);
+        let acl_of = |path| tree.get(path).map_or_else(AclList::open, |node| node.acl().clone());
         StatusReport {
             is_complete: query.missing == 0,
             mode: self.context.mode,
@@ -232,7 +232,8 @@ impl<'a> Reporter<'a> {
             sessions: tree.sessions().len(),
             data_bytes: tree.approximate_data_size(),
             membership: self.config_data(),
-            root_acl: root.map_or_else(AclList::open, |root| root.acl().clone()),
+            config_acl: acl_of(CONFIG),
+            root_acl: acl_of(tree::path::ROOT),
             gauges,
             ephemerals: Vec::new(),
             known_sessions: Vec::new(),

@@ -3,6 +3,7 @@
 pub mod browse;
 pub(crate) mod slow;
 pub mod status_query;
+pub(crate) mod visibility;
 
 use std::rc::Rc;
 
@@ -28,6 +29,7 @@ use super::watching::watcher;
 use super::{Frontend, control};
 use crate::mailbox::messages::{ConnId, PageRequest, ToReplica};
 use status_query::{Lane, Requester, StatusQuery};
+use visibility::Visibility;
 
 /// A formatted report.
 pub(crate) enum StatusAnswer {
@@ -199,6 +201,14 @@ impl Frontend {
             Scan::Sessions(first) => Page::of_sessions(&tree, first),
             Scan::Quotas(first) => Page::of_quotas(&tree, &first),
             Scan::Expiries(..) => unreachable!("the replica reads its own tables"),
+        }
+    }
+
+    /// Returns which znodes the output for a connection may name.
+    pub(crate) fn visibility(&mut self, id: ConnId) -> Visibility {
+        match self.conns.get(id) {
+            Some(conn) => Visibility::of(conn, &self.context),
+            None => Visibility::default(),
         }
     }
 

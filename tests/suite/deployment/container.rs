@@ -348,9 +348,14 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
         }
     }
 
-    for route in ["GET /", "GET /commands/dump", "POST /commands/undrain"] {
+    for route in ["GET /", "GET /commands/dump"] {
         assert_eq!(request("127.0.0.1", route).stderr, "200", "{route}");
     }
+    // A sidecar relays other hosts' requests from this address.
+    assert_eq!(request("127.0.0.1", "POST /commands/undrain").stderr, "403");
+    let mut undrain = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    undrain.args(["drain", "--undo", &format!("127.0.0.1:{port}")]);
+    run(&mut network.inside(&undrain), LIMIT).expect_success("drain --undo");
 }
 
 #[test]

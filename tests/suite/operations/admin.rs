@@ -1,13 +1,15 @@
 //! The admin port, compared with that of ZooKeeper 3.9.5.
 
+mod limits;
+
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::Value;
 use support::client::{Handshake, Session};
-use support::http::{exchange, get, get_as, post, try_exchange};
+use support::http::{exchange, get, get_as, owner, post, try_exchange};
 use support::server::{Kind, Server, Settings, free_address, listen_when_free};
 use support::wait::until;
 use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
@@ -275,9 +277,9 @@ fn a_restore_whose_caller_disconnects_takes_effect_at_once() {
     let (_, _, snapshot) = get_as(admin, "/commands/snapshot", IP_AUTH);
     session.create("/later", b"", PERSISTENT).expect("it serves");
 
-    let mut stream = TcpStream::connect(admin).expect("it listens");
+    let (mut stream, proof) = owner::connect(admin).expect("it listens");
     let head = format!(
-        "POST /commands/restore HTTP/1.1\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
+        "POST /commands/restore HTTP/1.1\r\nAuthorization: ip\r\n{proof}Content-Length: {}\r\n\r\n",
         snapshot.len()
     );
     stream

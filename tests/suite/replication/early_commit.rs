@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use support::client::Session;
 use support::ensemble::{Ensemble, Settings};
-use support::http::get_as;
+use support::http::get_without_proof;
 use support::network;
-use support::wire::{ANY_VERSION, Writer, opcode};
+use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode};
 use tree::acl::perms;
 
 use crate::under_test;
@@ -13,6 +14,15 @@ use crate::under_test;
 /// The latency between members. The test's own requests have none, so they overtake the follower's ACK.
 const DELAY: Duration = Duration::from_millis(50);
 const ADMIN_PORT: u16 = 8080;
+
+/// Gives `perms` on the root to every IPv4 address.
+fn set_root_acl(session: &mut Session, perms: i32) {
+    let entries = 1;
+    let request = Writer::new().string("/").int(entries);
+    let request = request.int(perms).string("ip").string("0.0.0.0/0");
+    let body = request.int(ANY_VERSION).done();
+    session.call(opcode::SET_ACL, &body).expect("the ACL allows it");
+}
 
 #[test]
 #[ignore = "needs root"]
@@ -29,10 +39,12 @@ fn the_leaders_admin_port_waits_for_a_write_that_a_follower_has_acknowledged() {
         let admin = network.hosts()[leader].at(ADMIN_PORT);
         let mut session = ensemble.session(1 - leader);
 
+        // A request with the owner's proof would take a further round trip, and its permission depends on no ACL.
+        set_root_acl(&mut session, ALL_PERMISSIONS);
         let log = format!("/log?after={:#x}", i64::MAX);
         for path in ["/commands/snapshot", &log] {
             session.set("/", b"new", ANY_VERSION).expect("it serves");
-            let (_, head, _) = get_as(admin, path, Some("ip"));
+            let (_, head, _) = get_without_proof(admin, path, "ip");
             let expected = format!("last_zxid: {:#x}", session.last_zxid);
             assert!(
                 head.to_lowercase().contains(&expected),
@@ -40,12 +52,8 @@ fn the_leaders_admin_port_waits_for_a_write_that_a_follower_has_acknowledged() {
             );
         }
 
-        let entries = 1;
-        let read_only = Writer::new().string("/").int(entries);
-        let read_only = read_only.int(perms::READ).string("world").string("anyone");
-        let body = read_only.int(ANY_VERSION).done();
-        session.call(opcode::SET_ACL, &body).expect("the root has the open ACL");
-        let (status, ..) = get_as(admin, &log, Some("ip"));
+        set_root_acl(&mut session, perms::READ);
+        let (status, ..) = get_without_proof(admin, &log, "ip");
         assert_eq!(status, 403);
     });
 }

@@ -1,5 +1,8 @@
 //! Authentication on every route of the admin port, under each setting that requires it.
 
+pub mod owner;
+mod protected;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
@@ -16,7 +19,7 @@ use config::Define;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use support::certificates::Authority;
 use support::command::run;
-use support::http::{get_as, post};
+use support::http::{get_as, get_without_proof, post};
 use support::needs;
 use support::server::{Server, Settings, free_address};
 use support::wait::until;
@@ -38,7 +41,10 @@ enum Level {
 /// The routes that each level adds, as methods and paths separated by commas.
 const PATHS: [(Level, &str); 4] = [
     (Public, "GET /live, GET /ready, GET /metrics"),
-    (Status, "GET /commands, GET /commands/, GET /commands/drain_status"),
+    (
+        Status,
+        "GET /commands, GET /commands/, GET /commands/drain_status, GET /owner-challenge",
+    ),
     (
         Data,
         "GET /, GET /page/now, GET /page/heaviest, GET /page/connections, GET /page/warnings, GET /page/settings, \
@@ -57,13 +63,13 @@ const COMMANDS: [(Level, &str); 2] = [
     (
         Status,
         "configuration conf config dirs get_trace_mask gtmk hash is_read_only isro last_snapshot lsnp leader lead \
-         monitor mntr observers obsr restore rest ruok server_stats srvr voting_view watch_summary wchs zabstate",
+         monitor mntr observers obsr restore rest ruok server_stats srvr watch_summary wchs zabstate",
     ),
     (
         Data,
         "connection_stat_reset crst connections cons dump environment env envi initial_configuration icfg \
          observer_connection_stat_reset orst set_trace_mask stmk stat_reset srst stats stat system_properties sysp \
-         watches wchc watches_by_path wchp",
+         voting_view watches wchc watches_by_path wchp",
     ),
 ];
 
@@ -220,6 +226,11 @@ fn cli(server: &Server, words: &[&str]) {
     ringkeeper(&[&["cli", "--server", &server.connect_string()], words].concat(), None).expect_success("cli");
 }
 
+/// Gives all permissions on the root to `id`, which is a scheme and an id.
+fn grant_root(server: &Server, id: &str) {
+    cli(server, &["setAcl", "/", &format!("world:anyone:r,{id}:cdrwa")]);
+}
+
 #[test]
 fn every_route_of_the_server_has_a_level_here() {
     assert_eq!(admin::routes("/commands"), routes().into_keys().collect::<Vec<_>>());
@@ -232,7 +243,7 @@ fn without_required_authentication_the_root_acl_decides() {
     let server = start(admin_settings(admin));
     Caller::default().assert_reaches(admin, Some(Data));
     Caller::with_auth("nonsense").assert_reaches(admin, Some(Data));
-    Caller::with_auth("ip").assert_reaches(admin, Some(Root));
+    Caller::with_auth("ip").assert_reaches(admin, Some(Data));
 
     let acl = format!("world:anyone:r,digest:{}:cdrwa", digest("backup:pw"));
     cli(&server, &["setAcl", "/", &acl]);
@@ -250,7 +261,8 @@ fn without_required_authentication_the_root_acl_decides() {
 #[test]
 fn an_unknown_host_name_reaches_only_public_routes() {
     let admin = free_address();
-    let _server = start(admin_settings(admin).line("ringkeeper.admin.hostNames", "*.zk.example"));
+    let server = start(admin_settings(admin).line("ringkeeper.admin.hostNames", "*.zk.example"));
+    grant_root(&server, "ip:127.0.0.1");
     for caller in [
         Caller::default(),
         Caller::with_auth("ip"),
@@ -304,6 +316,8 @@ fn required_sasl_applies_to_the_admin_port() {
     Caller::default().assert_reaches(admin, Some(Status));
     Caller::browser("bob:wrong").assert_reaches(admin, Some(Status));
     Caller::browser("bob:pw").assert_reaches(admin, Some(Data));
+    Caller::with_auth("sasl bob:pw").assert_reaches(admin, Some(Data));
+    cli(&server, &["--auth", "sasl:bob:pw", "setAcl", "/", "sasl:bob:cdrwa"]);
     Caller::with_auth("sasl bob:pw").assert_reaches(admin, Some(Root));
     Caller::with_auth(SUPER_AUTH).assert_reaches(admin, Some(Root));
     let challenge = Caller::default().send(admin, "GET /", "");
@@ -337,7 +351,7 @@ fn an_enforced_digest_applies_to_the_admin_port() {
     let _server = start(settings);
     Caller::default().assert_reaches(admin, Some(Status));
     Caller::with_auth("ip").assert_reaches(admin, Some(Status));
-    Caller::with_auth(UNKNOWN_USER_AUTH).assert_reaches(admin, Some(Root));
+    Caller::with_auth(UNKNOWN_USER_AUTH).assert_reaches(admin, Some(Data));
 }
 
 #[test]
@@ -372,7 +386,8 @@ fn required_client_certificates_apply_to_the_admin_port() {
     }
 
     // A plain port on the loopback address is open to this host only. A proxy's header makes the caller a remote one.
-    let _server = start(tls_only(loopback_admin).line("IPAuthenticationProvider.usexforwardedfor", true));
+    let server = start(tls_only(loopback_admin).line("IPAuthenticationProvider.usexforwardedfor", true));
+    grant_root(&server, "ip:0.0.0.0/0");
     Caller::with_auth("ip").assert_reaches(loopback_admin, Some(Root));
     Caller::with_auth("ip\r\nX-Forwarded-For: 192.0.2.1").assert_reaches(loopback_admin, Some(Status));
 }
@@ -390,7 +405,7 @@ fn need_client_auth_protects_data_even_where_plain_http_is_accepted() {
         if let Some(key) = tls_key {
             settings = settings.line(key, true);
         }
-        let server = start(settings);
+        let server = start(settings.line("X509AuthenticationProvider.superUser", "CN=alice,O=Example"));
 
         let is_forced = tls_key == Some("admin.forceHttps");
         let highest_without_tls = if is_forced { None } else { Some(Status) };
@@ -464,7 +479,7 @@ fn a_certificate_and_sasl_are_both_needed_where_clients_need_both() {
         .assert_reaches(admin, Some(Status));
     Caller::with_auth("sasl bob:pw")
         .over_tls(&authority, Some("alice"))
-        .assert_reaches(admin, Some(Root));
+        .assert_reaches(admin, Some(Data));
 }
 
 #[test]
@@ -510,7 +525,7 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
         .line("ringkeeper.audit.file", "audit.log");
     let server = start(settings);
 
-    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some(SUPER_AUTH));
+    let (_, _, snapshot) = get_without_proof(admin, "/commands/snapshot", SUPER_AUTH);
     assert_eq!(get_as(admin, "/log?after=0x0", Some("digest backup:hunter2")).0, 200);
     assert_eq!(get_as(admin, "/log?after=0x0", None).0, 401);
     assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
@@ -526,9 +541,9 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
     };
     let expected = [
         line("super,digest:super,", "snapshot", "success"),
-        line("digest:backup,", "log", "success"),
+        line("owner,digest:backup,", "log", "success"),
         line("", "log", "failure"),
-        line("", "restore", "success"),
+        line("owner,", "restore", "success"),
     ];
     assert_eq!(lines, expected);
 

@@ -145,6 +145,7 @@ fn the_admin_port_supports_tls_like_zookeeper() {
                 .admin_port(admin)
                 .line(switch, true)
                 .line("admin.needClientAuth", true)
+                .line("X509AuthenticationProvider.superUser", "CN=alice,O=Example")
                 .line("authProvider.x509", provider);
             let server = Server::start(&kind, settings);
 

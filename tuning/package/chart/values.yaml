@@ -52,7 +52,7 @@ tolerations: []
 priorityClassName: ""
 
 superUser:
-  # A Secret with the key `password`, for the user `super`. By default, the chart generates one if scaling is enabled.
+  # A Secret with the key `password`, for the user `super`. By default, the chart generates one for scaling and for backups.
   existingSecret: ""
 
 # Each Secret has the keys tls.crt, tls.key and ca.crt. The members load a renewed one without a restart.

@@ -83,6 +83,11 @@ pub(super) fn any_port(server: Address) -> Locator {
     })
 }
 
+/// Returns whether a Ringkeeper server reports its identity at `server`.
+pub(super) fn is_client_port(server: &Address) -> bool {
+    probe(server).is_ok_and(|line| serde_json::from_slice::<Identity>(&line).is_ok())
+}
+
 /// Fails if `server` is the client port of a member, and names that member.
 pub(super) fn reject_client_port(server: &Address) -> Result<(), LocateError> {
     // If the probe fails, the admin client reports the cause when it connects.

@@ -65,12 +65,26 @@ async fn answer(
     let generation = |frontend: &Frontend| (frontend.context().mode_since, frontend.tree_replacements());
     let began_in = generation(&roles.frontend());
     let collector = Box::new(Collector::new(command, report));
-    let mut collector = collect(roles, pool, &requester, collector).await;
+    let mut collector = collect(roles, pool, &requester, command, collector).await;
     if command == FourLetterCommand::Dump && generation(&roles.frontend()) != began_in {
         collector.set_incomplete();
     }
+    let hides_namespaces = match requester {
+        Requester::Client(id) => {
+            let mut local = roles.frontend();
+            !local.visibility(id).shows_namespaces(local.context())
+        }
+        Requester::Thread(_) | Requester::Control(_) => false,
+    };
     let format = roles.frontend().formatter(requester, command, Now::read());
-    let answer = off_executor(pool, move || format(collector.finish())).await;
+    let finish = move || {
+        let mut report = collector.finish();
+        if hides_namespaces {
+            report.hide_namespaces();
+        }
+        format(report)
+    };
+    let answer = off_executor(pool, finish).await;
     let now = Now::read();
     roles.serve(now, |frontend| frontend.send_answer(answer, now));
 }
@@ -80,16 +94,25 @@ async fn collect(
     roles: &Roles,
     pool: &ThreadPool,
     requester: &Requester,
+    command: FourLetterCommand,
     mut collector: Box<Collector>,
 ) -> Box<Collector> {
     let mut scans = collector.scans(roles.frontend().context().index);
     scans.reverse();
     while let Some((frontend, scan)) = scans.pop() {
-        let Some(Page { rows, next }) = read_page(roles, requester, frontend, scan).await else {
+        let Some(Page { mut rows, next }) = read_page(roles, requester, frontend, scan).await else {
             collector.set_incomplete();
             break;
         };
 
+        // The admin thread filters its reports itself, for its own caller.
+        if let Requester::Client(id) = requester
+            && command.lists_paths()
+        {
+            runtime::yield_now().await;
+            let mut local = roles.frontend();
+            local.visibility(*id).hide_protected(&mut rows, local.context());
+        }
         if let Some(next) = next {
             scans.push((frontend, next));
         }

@@ -117,6 +117,17 @@ impl Survey {
         self.log_volume.bytes.saturating_sub(needed_bytes)
     }
 
+    /// Returns the space on the snapshots' volume that other files can take without touching the reserve, or the log's
+    /// next segment.
+    pub fn spare_bytes(&self) -> u64 {
+        let needed_bytes = if self.shares_volume() {
+            self.log_reserve() + self.next_segment_bytes
+        } else {
+            self.reserve()
+        };
+        self.free_for_snapshots().saturating_sub(needed_bytes)
+    }
+
     /// Returns the free space for snapshots.
     pub fn free_for_snapshots(&self) -> u64 {
         self.snapshot_volume_bytes.unwrap_or(self.log_volume.bytes)

@@ -1,11 +1,13 @@
 //! Operator commands select members by connect string, server id or admin address, and never act on another server.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::process::Command;
 
 use support::command::{Finished, run};
 use support::ensemble::LIMIT;
 use support::four_letter::ask;
+use support::network;
 use support::server::{Settings, free_address, listen_when_free};
 
 use super::{Dev, signal};
@@ -117,6 +119,33 @@ fn another_server_at_the_admin_address_is_not_used() {
 
     assert_refused(&back_up(&other.connect_string()), "another server responds there");
     back_up(&owner.connect_string()).expect_success("backup");
+}
+
+/// Regression: `backup` and `rebalance` ignored the variable with a warning, and used the server at 127.0.0.1:8080.
+#[test]
+#[ignore = "needs root"]
+fn the_variable_selects_the_servers_of_backup_and_rebalance() {
+    // Only the loopback interface of the private network is needed.
+    let hosts = 0;
+    network::within(hosts, |_| {
+        let local = start(Settings::new().admin_port((Ipv4Addr::LOCALHOST, 8080).into()));
+        let dev = Dev::start(&["--members", "1", "--port", "0"]);
+        let connect = &dev.rows()[0].clients;
+        let output = |connect: &str, words: &str| command(&dev, connect, words).expect_success(words).stdout;
+        output(connect, "cli create /owner named");
+        output(&local.connect_string(), "cli create /owner local");
+
+        assert_eq!(
+            command(&dev, connect, "backup named").expect_success("backup").stderr,
+            ""
+        );
+        assert_eq!(output(connect, "cli --backup named get /owner"), "named\n");
+        // The local server is standalone, and would refuse this.
+        output(connect, "rebalance --dry-run");
+
+        output("", "backup local");
+        assert_eq!(output(connect, "cli --backup local get /owner"), "local\n");
+    });
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConnection, StreamOwned};
 use support::client::{Connection, FRAME_LIMIT, Session};
-use support::http::{exchange, get, get_as, try_exchange};
+use support::http::{exchange, get, get_without_proof, try_exchange};
 use support::network;
 use support::proxy::Proxy;
 use support::server::{Settings, free_address};
@@ -166,7 +166,7 @@ fn the_wildcard_address_includes_ipv6() {
         session.call(opcode::SET_ACL, &request.int(ANY_VERSION).done()).unwrap();
         drop(session);
 
-        let snapshot_status = |ip| get_as(with_ip(ip, admin), "/commands/snapshot", Some("ip")).0;
+        let snapshot_status = |ip| get_without_proof(with_ip(ip, admin), "/commands/snapshot", "ip").0;
         assert_eq!(snapshot_status(v6), 403);
         assert_eq!(snapshot_status(v4), 200, "an IPv4 caller keeps its identity");
     });

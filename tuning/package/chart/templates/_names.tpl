@@ -40,7 +40,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "ringkeeper.superSecret" -}}
 {{- if .Values.superUser.existingSecret -}}
 {{ .Values.superUser.existingSecret }}
-{{- else if .Values.scaling.enabled -}}
+{{- else if or .Values.scaling.enabled .Values.backup.existingClaim -}}
 {{ include "ringkeeper.fullname" . }}-super
 {{- end -}}
 {{- end -}}

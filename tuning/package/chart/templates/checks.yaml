@@ -24,7 +24,7 @@
 
 {{- $isAdminPortAccepted := or .Values.networkPolicy.enabled (hasKey .Values.config "ringkeeper.admin.loopbackOnly") -}}
 {{- if and .Values.backup.existingClaim (not $isAdminPortAccepted) -}}
-{{- fail "Backups open the admin port, through which any pod could download or replace all data. Set networkPolicy.enabled=true. Or set an ACL on / and add `ringkeeper.admin.loopbackOnly: false` to config." -}}
+{{- fail "Backups open the admin port, through which a pod that changes the ACL of / could download or replace all data. Set networkPolicy.enabled=true. Or set an ACL on / and add `ringkeeper.admin.loopbackOnly: false` to config." -}}
 {{- end -}}
 
 {{- if .Values.restore.existingClaim -}}

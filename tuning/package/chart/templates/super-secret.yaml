@@ -1,4 +1,4 @@
-{{- if and .Values.scaling.enabled (not .Values.superUser.existingSecret) -}}
+{{- if and (include "ringkeeper.superSecret" .) (not .Values.superUser.existingSecret) -}}
 {{- $name := include "ringkeeper.superSecret" . -}}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace $name -}}
 apiVersion: v1

@@ -1,0 +1,155 @@
+//! Removes from a response the names of znodes that its caller could not find through the client port.
+//!
+//! `status::visibility` has the rule. An administrator sees every name.
+//!
+//! Invariant: a path that cannot be checked, because the server does not respond, is not shown.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use config::Config;
+use output::logging::recent::{self, PathField, Warning};
+use security::auth::schemes;
+use serde_json::{Value, json};
+use status::command::FourLetterCommand;
+use status::status_report::StatusReport;
+use status::visibility::{Reach, ReachQuery};
+use tokio::time::timeout;
+use tree::acl::{AclList, perms};
+
+use crate::access::{is_administrator, meets_client_port_rules};
+use crate::caller::Caller;
+use crate::{AdminState, QUERY_TIMEOUT, SCAN_TIMEOUT, query_status};
+
+/// The fields of a row of the top paths that can be added up.
+const RATES: [&str; 2] = ["requests", "bytes"];
+
+/// The caller of an authorized request, as the reader of its response.
+pub(super) struct Viewer<'r> {
+    admin: &'r AdminState,
+    caller: &'r Caller,
+    /// The configuration, if it has been reloaded.
+    reloaded: Option<Arc<Config>>,
+}
+
+impl<'r> Viewer<'r> {
+    /// Creates the viewer for a request of `caller`.
+    pub(super) fn new(admin: &'r AdminState, caller: &'r Caller) -> Viewer<'r> {
+        Viewer {
+            admin,
+            caller,
+            reloaded: admin.reloads.latest(),
+        }
+    }
+
+    /// Queries the server's status, without the watches, ephemerals and namespaces that the caller may not see. Returns
+    /// `None` if the server does not respond.
+    pub(super) async fn report(&self, command: FourLetterCommand) -> Option<StatusReport> {
+        let mut report = query_status(self.admin, command).await?;
+        if is_administrator(self.config(), self.caller, &report.root_acl) {
+            return Some(report);
+        }
+        if !self.may_list(&report.root_acl) {
+            report.hide_namespaces();
+        }
+
+        let reaches = timeout(SCAN_TIMEOUT, self.reaches(report.paths())).await.ok()??;
+        let refused = reaches.into_iter().filter(|(_, reach)| reach.is_refused());
+        report.hide_paths(&refused.map(|(path, _)| path).collect());
+        Some(report)
+    }
+
+    /// Returns the busiest clients and paths. The load on a path that the caller may not see is listed under the
+    /// nearest ancestor that it may see.
+    pub(super) async fn heaviest(&self) -> Value {
+        let mut lists = self.admin.record.heaviest();
+        if self.sees_all() {
+            return lists;
+        }
+        let Some(Value::Array(rows)) = lists.get_mut("paths") else {
+            return lists;
+        };
+
+        let reaches = self.reaches_or_none(rows.iter().map(path_of).collect()).await;
+        for mut row in std::mem::take(rows) {
+            let path = path_of(&row);
+            let Some(reach) = reaches.get(path) else { continue };
+            if !reach.shows_past(path) {
+                row["path"] = format!("{}/*", reach.readable_part(path)).into();
+            }
+            add_row(rows, row);
+        }
+        lists
+    }
+
+    /// Returns the server's latest warnings, without the paths that the caller may not see.
+    pub(super) async fn warnings(&self) -> Value {
+        let mut warnings = recent::warnings();
+        if !self.sees_all() {
+            let fields = warnings.iter().filter_map(|warning| warning.field.as_ref());
+            let reaches = self.reaches_or_none(fields.map(|field| &*field.path).collect()).await;
+            let is_shown = |path: &str| reaches.get(path).is_some_and(|reach| reach.shows_past(path));
+            for warning in &mut warnings {
+                warning.field.take_if(|field| !is_shown(&field.path));
+            }
+        }
+        warnings.iter().map(warning_json).collect()
+    }
+
+    fn config(&self) -> &Config {
+        self.reloaded.as_deref().unwrap_or(&self.admin.config)
+    }
+
+    fn sees_all(&self) -> bool {
+        is_administrator(self.config(), self.caller, &self.admin.access.last_acls().root)
+    }
+
+    /// Whether the client port would list the top-level znodes for the caller.
+    fn may_list(&self, root_acl: &AclList) -> bool {
+        let is_admitted = meets_client_port_rules(&self.config().local, self.caller).is_ok();
+        is_admitted && schemes(self.config()).allow(root_acl, perms::READ, &self.caller.identities)
+    }
+
+    /// Returns the caller's reach on each path, or `None` if the server is stopping or overloaded.
+    async fn reaches(&self, paths: BTreeSet<&str>) -> Option<Vec<(String, Reach)>> {
+        if paths.is_empty() {
+            return Some(Vec::new());
+        }
+        let query = ReachQuery {
+            identities: self.caller.identities.clone(),
+            paths: paths.into_iter().map(str::to_owned).collect(),
+        };
+        self.admin.shared.reach_queries.request(query).await
+    }
+
+    /// Returns the caller's reach on each of a few paths, or on none if the server does not respond.
+    async fn reaches_or_none(&self, paths: BTreeSet<&str>) -> BTreeMap<String, Reach> {
+        match timeout(QUERY_TIMEOUT, self.reaches(paths)).await {
+            Ok(Some(reaches)) => reaches.into_iter().collect(),
+            Ok(None) | Err(_) => BTreeMap::new(),
+        }
+    }
+}
+
+fn path_of(row: &Value) -> &str {
+    row["path"].as_str().unwrap_or_default()
+}
+
+/// Appends a row of the top paths, or adds its rates to the row that has the same path.
+fn add_row(rows: &mut Vec<Value>, row: Value) {
+    let Some(same) = rows.iter_mut().find(|other| other["path"] == row["path"]) else {
+        return rows.push(row);
+    };
+    for rate in RATES {
+        let sum: f64 = [&same[rate], &row[rate]].into_iter().filter_map(Value::as_f64).sum();
+        same[rate] = sum.into();
+    }
+}
+
+fn warning_json(warning: &Warning) -> Value {
+    let text = match &warning.field {
+        Some(PathField { name, path }) => format!("{} {name}={path}", warning.text),
+        None => warning.text.clone(),
+    };
+    json!({ "at_ms": warning.at_ms, "is_error": warning.is_error, "text": text })
+}
