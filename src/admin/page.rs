@@ -25,7 +25,6 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, StatusCode};
-use output::logging::recent::{self, Warning};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -33,6 +32,7 @@ use status::command::FourLetterCommand;
 use tokio::time::timeout;
 
 use crate::caller::{self, Caller};
+use crate::viewer::Viewer;
 use crate::{AdminResponse, AdminState, HTML, JSON, QUERY_TIMEOUT, balance, host_name, not_responding, query_status};
 
 /// Maximum request body in bytes: enough for node data of the default maximum size with every second byte escaped.
@@ -124,12 +124,12 @@ async fn run(
             let since = query.strip_prefix("since=").and_then(|number| number.parse().ok());
             admin.record.since(&admin.config, since.unwrap_or(0)).await
         }
-        PageRoute::Heaviest => admin.record.heaviest(),
+        PageRoute::Heaviest => Viewer::new(admin, caller).heaviest().await,
         PageRoute::Connections => {
             let report = query_status(admin, FourLetterCommand::Cons).await;
             connections::list(&report.ok_or_else(not_responding)?)
         }
-        PageRoute::Warnings => warnings(),
+        PageRoute::Warnings => Viewer::new(admin, caller).warnings().await,
         PageRoute::Settings => settings(admin),
         PageRoute::Node => node::get(admin, caller, parse_request(request).await?).await,
         PageRoute::Change => {
@@ -164,11 +164,6 @@ async fn parse_request<Q: DeserializeOwned>(request: Request<Incoming>) -> Resul
         Err(_) => return Err(bad_request("the request body did not arrive in time")),
     };
     serde_json::from_slice(&bytes).map_err(|error| bad_request(&error.to_string()))
-}
-
-fn warnings() -> Value {
-    let to_json = |Warning { at_ms, is_error, text }| json!({ "at_ms": at_ms, "is_error": is_error, "text": text });
-    recent::warnings().into_iter().map(to_json).collect()
 }
 
 /// Returns the settings as `check-config` prints them.

@@ -32,8 +32,8 @@ const REASON_LEN_MAX: usize = 500;
 const START_PATH: &str = "/log/start";
 
 /// The advice for [`Denial::Credentials`].
-const CREDENTIALS_HINT: &str = ". A backup needs all permissions on the node /: check the user and password in \
-                                --auth-file, or in an option such as --auth digest:super:password";
+const CREDENTIALS_HINT: &str = ". Run the command on the server's host as root or as the server's user, or pass an \
+                                administrator's credentials in --auth-file, or as in --auth digest:super:password";
 
 /// Why a request to the server failed.
 #[derive(Debug, thiserror::Error)]

@@ -518,7 +518,7 @@ fn classify(opcode: i32, conn: &Conn) -> RequestKind {
 
 /// Returns whether clients must authenticate with certain schemes, and this one has not.
 #[inline]
-fn lacks_enforced_identity(conn: &Conn, context: &Context) -> bool {
+pub(super) fn lacks_enforced_identity(conn: &Conn, context: &Context) -> bool {
     let enforced = &context.settings.auth.enforced_schemes;
     let is_enforced = |identity: &Identity| enforced.contains(&identity.scheme);
     !enforced.is_empty() && !conn.identities().iter().any(is_enforced)

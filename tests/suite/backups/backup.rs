@@ -355,7 +355,7 @@ fn a_backup_requires_all_permissions_on_the_root() {
     Session::open(server.address())
         .call(opcode::SET_ACL, &only_user)
         .expect("the root has the open ACL");
-
+    crate::security::admin_access::owner::hide_key(&server);
     assert_failed(&backup(admin, &backups), "--auth digest:");
 
     let address = admin.to_string();

@@ -227,7 +227,15 @@ fn a_full_disk_keeps_the_log_for_a_running_backup_and_frees_itself_afterwards() 
     const HELD_BY_BACKUP: i64 = 4;
 
     let admin = free_address();
-    let server = Server::start(&under_test(), Settings::new().admin_port(admin).disk_mib(256));
+    let settings = Settings::new().line("superDigest", crate::security::admin_access::SUPER_DIGEST);
+    let server = Server::start(&under_test(), settings.admin_port(admin).disk_mib(256));
+    // The command cannot see the server's private disk, and so needs credentials.
+    let backup = |admin, dir: &Path| {
+        ringkeeper_line(
+            &format!("backup --auth digest:super:secret --server {admin}"),
+            Some(dir),
+        )
+    };
     let backups = server.directory().join("backups");
     let mut session = long_session(server.address());
     session.create("/a", b"", PERSISTENT).expect("the server serves");
