@@ -237,6 +237,7 @@ impl Core {
         if closes_session {
             self.lease.give_up();
         }
+        let has_suffix = !suffix.is_empty();
         let request = PendingRequest {
             id: Some(request_id),
             watch: effect_of(request).map(Box::new),
@@ -244,9 +245,9 @@ impl Core {
             is_record_wanted: true,
             len,
             reach: Reach::of(request),
-            is_page: !suffix.is_empty(),
+            is_page: has_suffix && matches!(request, Request::GetChildren(_) | Request::GetChildren2(_)),
         };
-        let extension = request.is_page.then_some(Extension::Page { len: suffix.len() });
+        let extension = has_suffix.then_some(Extension::Suffix { len: suffix.len() });
         self.unsent.push_back(UnsentRequest {
             frame,
             extension,

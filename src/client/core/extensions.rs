@@ -25,7 +25,7 @@ impl Core {
         match unsent.extension {
             None => {}
             Some(_) if self.is_server_known() => {}
-            Some(Extension::Page { len }) => remove_suffix(&mut unsent.frame, len),
+            Some(Extension::Suffix { len }) => remove_suffix(&mut unsent.frame, len),
             Some(Extension::Control) => return Err(Failure::Code(Code::Unimplemented.to_i32())),
         }
         Ok(())

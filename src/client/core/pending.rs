@@ -37,8 +37,8 @@ pub(super) struct UnsentRequest {
 /// The part of a request that is not in ZooKeeper's protocol.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Extension {
-    /// The last `len` bytes ask for a page. Without them, the request reads the whole list.
-    Page { len: usize },
+    /// The last `len` bytes ask for a page of a list, or for a znode's kind. The request is valid without them.
+    Suffix { len: usize },
     /// The whole request is a control request.
     Control,
 }
