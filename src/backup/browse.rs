@@ -16,12 +16,13 @@ use std::sync::Arc;
 use std::thread;
 
 use codec::java_dir::UnreadableData;
-use codec::reply::{encode_acl, encode_stat};
+use codec::reply::{encode_acl, encode_kind_if_asked, encode_stat};
+use ids::SessionId;
 use proto::frame::HEADER_LEN;
 use proto::jute::{Record as _, Writer, decode};
 use proto::opcode::OpCode;
 use proto::record::{
-    ConnectRequest, ConnectResponse, GetAllChildrenNumberResponse, PASSWORD_LEN, ReplyHeader, Request, RequestHeader,
+    ConnectRequest, ConnectResponse, GetAllChildrenNumberResponse, ReplyHeader, Request, RequestHeader,
 };
 use tree::acl::Identity;
 use tree::code::Code;
@@ -158,12 +159,14 @@ fn send(stream: &mut TcpStream, encode: impl FnOnce(&mut Writer<'_>)) -> io::Res
 fn handshake(stream: &mut TcpStream) -> io::Result<()> {
     let frame = receive(stream)?;
     let request: ConnectRequest<'_> = decode(&frame).map_err(|_| io::ErrorKind::InvalidData)?;
-    // No state belongs to a session, so all clients can have the same id and password.
+    // No state belongs to a session, so all clients can have the same one. Our client sends its extensions only to a
+    // server that derives the password from the id.
+    let session = SessionId::new(1);
     let response = ConnectResponse {
         protocol_version: 0,
         timeout_ms: request.timeout_ms.max(1),
-        session_id: 1,
-        password: Some(&[0; PASSWORD_LEN]),
+        session_id: session.to_i64(),
+        password: Some(&tree::session::password(session)),
         read_only: request.read_only.map(|_| false),
     };
     send(stream, |writer| response.encode(writer))
@@ -178,11 +181,12 @@ impl Connection<'_> {
             let frame = receive(&mut stream)?;
             let header: RequestHeader = decode(&frame).map_err(|_| io::ErrorKind::InvalidData)?;
             let op = OpCode::from_wire(header.op);
+            let request_body = &frame[REQUEST_HEADER_LEN..];
             let mut body = Vec::new();
             let result = match op {
                 Some(OpCode::CloseSession) => Ok(()),
-                Some(op) => match Request::decode(op, &frame[REQUEST_HEADER_LEN..]) {
-                    Some(Ok(request)) => self.answer(&request, &mut Writer::new(&mut body)),
+                Some(op) => match Request::decode(op, request_body) {
+                    Some(Ok(request)) => self.answer(&request, request_body, &mut Writer::new(&mut body)),
                     _ => Err(Code::Unimplemented),
                 },
                 None => Err(Code::Unimplemented),
@@ -205,8 +209,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Writes the body of the reply to `request`, or returns the error code.
-    fn answer(&mut self, request: &Request<'_>, writer: &mut Writer<'_>) -> Result<(), Code> {
+    /// Writes the body of the reply to `request`, which was decoded from `body`, or returns the error code.
+    fn answer(&mut self, request: &Request<'_>, body: &[u8], writer: &mut Writer<'_>) -> Result<(), Code> {
         if let Request::Auth(packet) = request
             && packet.scheme.as_deref() == Some(SCHEME)
             && packet.auth == Some(self.secret.as_bytes())
@@ -216,11 +220,11 @@ impl Connection<'_> {
         if !self.is_authenticated {
             return Err(Code::AuthFailed);
         }
-        self.read_tree(request, writer)
+        self.read_tree(request, body, writer)
     }
 
     /// Answers a request of an authenticated client. The secret grants access to every znode, whatever its ACL.
-    fn read_tree(&self, request: &Request<'_>, writer: &mut Writer<'_>) -> Result<(), Code> {
+    fn read_tree(&self, request: &Request<'_>, body: &[u8], writer: &mut Writer<'_>) -> Result<(), Code> {
         let schemes = Schemes {
             skip_acl: true,
             ..Schemes::default()
@@ -232,7 +236,10 @@ impl Connection<'_> {
         match request {
             Request::Auth(_) | Request::Ping => {}
             Request::Sync(request) => writer.string(request.path.as_deref()),
-            Request::Exists(request) => encode_stat(&node(&request.path)?.stat(), writer),
+            Request::Exists(request) => {
+                encode_stat(&node(&request.path)?.stat(), writer);
+                encode_kind_if_asked(body, self.tree, &request.path, writer);
+            }
             Request::GetData(request) => {
                 let node = node(&request.path)?;
                 writer.buffer(node.data().as_ref().map(|data| data.as_slice()));

@@ -27,6 +27,8 @@ pub mod four_letter;
 pub mod handle;
 #[doc(hidden)]
 pub mod injected_bug;
+#[doc(hidden)]
+pub mod kinds;
 pub mod members;
 #[doc(hidden)]
 pub mod pages;

@@ -111,7 +111,7 @@ fn first_page(reply: Option<Reply>, path: &str) -> Result<Option<Page>, ClientEr
 }
 
 /// Decodes the record at the start of a reply, and returns the bytes after it too.
-fn decode_start<'a, T: Record<'a>>(bytes: &'a [u8], path: &str) -> Result<(T, &'a [u8]), ClientError> {
+pub(crate) fn decode_start<'a, T: Record<'a>>(bytes: &'a [u8], path: &str) -> Result<(T, &'a [u8]), ClientError> {
     let mut reader = Reader::new(bytes);
     let record = T::decode(&mut reader).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), path))?;
     Ok((record, reader.rest()))

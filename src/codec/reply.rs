@@ -4,7 +4,9 @@
 use proto::jute::{Record, Writer};
 use proto::record as wire;
 use tree::acl::Acl;
+use tree::owner::Owner;
 use tree::stat::Stat;
+use tree::tree::Tree;
 
 /// Converts a tree `Stat` to the wire type.
 pub fn stat(stat: &Stat) -> wire::Stat {
@@ -26,6 +28,20 @@ pub fn stat(stat: &Stat) -> wire::Stat {
 /// Appends a Stat.
 pub fn encode_stat(source: &Stat, writer: &mut Writer<'_>) {
     stat(source).encode(writer);
+}
+
+/// Appends the kind of the znode at `path`, if it exists and the body of the exists request asks for that.
+pub fn encode_kind_if_asked(body: &[u8], tree: &Tree, path: &str, writer: &mut Writer<'_>) {
+    if !body.ends_with(&wire::KIND_MARKER) {
+        return;
+    }
+    let Some(node) = tree.get(path) else { return };
+    let owner = tree.options().owners.classify(node.stat_persisted().ephemeral_owner);
+    let kind = wire::KindResponse {
+        is_container: owner == Owner::Container,
+        ttl_ms: if let Owner::Ttl(ttl_ms) = owner { ttl_ms } else { 0 },
+    };
+    kind.encode(writer);
 }
 
 /// Appends an ACL list.

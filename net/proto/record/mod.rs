@@ -9,6 +9,7 @@ mod children;
 mod connect;
 mod control;
 mod header;
+mod kind;
 mod multi;
 mod node;
 mod page;
@@ -29,6 +30,7 @@ pub use control::{
     CONTROL_OP, ControlCaller, ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER, fuzz_control,
 };
 pub use header::{MultiHeader, ReplyHeader, RequestHeader, xid};
+pub use kind::{KIND_MARKER, KindResponse};
 pub use multi::{
     MultiOp, MultiReadOp, MultiReadRequest, MultiRequest, MultiResponse, MultiResult, encode_multi_end, fuzz_multi,
 };

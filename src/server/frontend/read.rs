@@ -140,7 +140,7 @@ impl Reading<'_> {
                 let request: SyncRequest<'_> = decoded(body)?;
                 frame.writer().string(request.path.as_deref());
             }
-            OpCode::Exists => self.exists(&decoded(body)?, frame)?,
+            OpCode::Exists => self.exists(body, frame)?,
             OpCode::GetData => self.get_data(&decoded(body)?, frame)?,
             OpCode::GetChildren | OpCode::GetChildren2 => self.get_children(op, body, frame)?,
             OpCode::MultiRead => self.multi_read(body, frame)?,
@@ -156,7 +156,8 @@ impl Reading<'_> {
         Ok(())
     }
 
-    fn exists(&mut self, request: &ExistsRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
+    fn exists(&mut self, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
+        let request: ExistsRequest<'_> = decoded(body)?;
         let view = self.view;
         let stat = view.tree.exists(&request.path, view.identities, view.schemes);
         // A watch on a missing znode fires when that is created.
@@ -164,6 +165,7 @@ impl Reading<'_> {
             self.watch(&request.path, Watch::Data);
         }
         codec::reply::stat(&stat?).encode(&mut frame.writer());
+        codec::reply::encode_kind_if_asked(body, view.tree, &request.path, &mut frame.writer());
         let data_len = 0;
         self.traffic.read(&request.path, data_len);
         Ok(())
