@@ -2,6 +2,7 @@
 //!
 //! Wherever a tool may parse it, the format is exactly that of ZooKeeper 3.9.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
@@ -207,6 +208,15 @@ fn write_session_fields(out: &mut String, session: &ConnSessionStatus) {
     );
 }
 
+/// Escapes a path that has control characters, so that it stays on its line. A client can watch any text as a path.
+pub(crate) fn printable(path: &str) -> Cow<'_, str> {
+    if path.contains(char::is_control) {
+        Cow::Owned(path.escape_debug().to_string())
+    } else {
+        Cow::Borrowed(path)
+    }
+}
+
 /// `dump`: one bucket of an expiry queue.
 pub struct Bucket {
     /// The expiry time, as a date.
@@ -265,7 +275,7 @@ pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connect
     for (session, paths) in ephemerals {
         let _ = writeln!(out, "0x{:x}:", session.to_i64());
         for path in paths {
-            let _ = writeln!(out, "\t{path}");
+            let _ = writeln!(out, "\t{}", printable(path));
         }
     }
 

@@ -158,7 +158,7 @@ fn wchc(status: &StatusReport) -> String {
     for (session, paths) in status.frontends.iter().flat_map(|frontend| &frontend.by_session) {
         let _ = writeln!(out, "0x{:x}", session.to_i64());
         for path in paths {
-            let _ = writeln!(out, "\t{path}");
+            let _ = writeln!(out, "\t{}", report::printable(path));
         }
     }
     out.push('\n');
@@ -168,7 +168,7 @@ fn wchc(status: &StatusReport) -> String {
 fn wchp(status: &StatusReport) -> String {
     let mut out = String::new();
     for (path, sessions) in by_path(&status.frontends) {
-        let _ = writeln!(out, "{path}");
+        let _ = writeln!(out, "{}", report::printable(path));
         for session in sessions {
             let _ = writeln!(out, "\t0x{:x}", session.to_i64());
         }
