@@ -114,7 +114,7 @@ impl<'p> Copier<'p> {
             let len = i64::from(next) - children as i64;
             // Only a persistent znode has its gap skipped early. The server could delete a container as soon as the
             // temporary child is gone.
-            if len > 0 && record.kind == ZnodeKind::Persistent {
+            if len > 0 && matches!(record.kind, None | Some(ZnodeKind::Persistent)) {
                 let path = record.path.clone();
                 self.gap = Some(SequenceGap { path, len });
             }

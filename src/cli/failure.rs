@@ -7,6 +7,8 @@ use client::error::{ClientError, describe_code};
 use output::stdout::PrintError;
 use tree::code::Code;
 
+use crate::show::{AclError, one_line};
+
 /// Why a `cli` command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CliError {
@@ -25,7 +27,7 @@ pub struct CliError {
 /// limit such a write would be retried forever.
 pub(super) const ATTEMPTS_MAX: usize = 5;
 /// The exit code of a command that has failed.
-const FAILED: u8 = 1;
+pub(super) const FAILED: u8 = 1;
 /// The exit code of a command that a signal interrupted.
 pub(super) const INTERRUPTED: u8 = 130;
 /// zkCli's exit code for an unknown command.
@@ -48,6 +50,12 @@ impl From<String> for CliError {
 impl From<PrintError> for CliError {
     fn from(error: PrintError) -> CliError {
         CliError::from(error.to_string())
+    }
+}
+
+impl From<AclError> for CliError {
+    fn from(error: AclError) -> CliError {
+        CliError::new(error)
     }
 }
 
@@ -167,6 +175,7 @@ impl CliError {
             return CliError::client(ClientError::closed());
         }
 
+        let path = one_line(path);
         let text = match (lookup(code, &ZKCLI_MESSAGES), lookup(code, &JAVA_ERROR_NAMES)) {
             (Some(message), _) => format!("{message}{path}"),
             (None, Some(name)) if path.is_empty() => format!("KeeperErrorCode = {name}"),

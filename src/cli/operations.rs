@@ -1,7 +1,7 @@
 //! What the commands of the shell do. `specs` lists them with their help texts, and this file dispatches them.
 //!
 //! zkCli's commands are in `nodes`, `access`, `quota`, `watches` and `ensemble`. The additional ones are in `listing`,
-//! `copying`, `moving`, `deleting`, `transfer`, `difference`, `top` and `close_session`.
+//! `copying`, `moving`, `deleting`, `exporting`, `importing`, `difference`, `top` and `close_session`.
 
 mod access;
 mod close_session;
@@ -9,13 +9,14 @@ mod copying;
 mod deleting;
 mod difference;
 mod ensemble;
+mod exporting;
+mod importing;
 mod listing;
 mod moving;
 mod nodes;
 mod quota;
 mod specs;
 mod top;
-mod transfer;
 pub(crate) mod watches;
 
 use output::outln;
@@ -23,6 +24,7 @@ use serde_json::json;
 
 use crate::failure::CliError;
 use crate::options::{OptionSpec, ParsedArgs, flag};
+use crate::reading::METADATA_LEN_MAX;
 use crate::session::Cli;
 use crate::staged_acl::StagedAcls;
 pub use specs::{COMMANDS, CommandSpec};
@@ -64,6 +66,7 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
         return help(cli, Some(name));
     }
     command.check_arg_count(&args)?;
+    command.check_len(rest, &args)?;
 
     match command.name {
         "addauth" => {
@@ -80,6 +83,8 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
             ensemble::version(cli);
             Ok(())
         }
+        // As in zkCli, this is valid as a single command.
+        "quit" => Ok(()),
         "deletions" => Err(DELETIONS_USAGE.into()),
         "help" => help(cli, args.words.first()),
         _ => Box::pin(execute_remote(cli, command.name, &args, acls)).await,
@@ -105,6 +110,19 @@ impl CommandSpec {
         let words = if words == ["-h"] { &help } else { words };
         let options = [self.options, &[HELP]].concat();
         ParsedArgs::parse(words, &options).map_err(|error| CliError::new(error).with_hint(OPTIONS_HINT))
+    }
+
+    /// Limits the words after the command's name, apart from a znode's data. Lists and patterns need many times the
+    /// memory of their text.
+    fn check_len(&self, words: &[String], args: &ParsedArgs) -> Result<(), CliError> {
+        let has_data = matches!(self.name, "create" | "set") && !args.has("f") && !args.has("file");
+        let data_len = args.words.get(1).filter(|_| has_data).map_or(0, String::len);
+        let len: usize = words.iter().map(String::len).sum();
+        if len - data_len > METADATA_LEN_MAX {
+            let limit_mib = METADATA_LEN_MAX >> 20;
+            return Err(format!("apart from its data, the command is longer than the limit of {limit_mib} MiB").into());
+        }
+        Ok(())
     }
 
     fn check_arg_count(&self, args: &ParsedArgs) -> Result<(), CliError> {
@@ -154,13 +172,13 @@ async fn execute_remote(cli: &Cli, name: &str, args: &ParsedArgs, acls: &mut Sta
         "mv" => moving::mv(cli, args, acls).await,
         "rm" => deleting::rm(cli, args).await,
         "deleteall" => deleting::deleteall(cli, args).await,
-        "export" => transfer::export(cli, args).await,
-        "import" => transfer::import(cli, args, acls).await,
+        "export" => exporting::export(cli, args).await,
+        "import" => importing::import(cli, args, acls).await,
         "diff" => difference::diff(cli, args).await,
         "top" => top::top(cli, args).await,
         "close-session" => close_session::close_session(cli, args).await,
         "sessions" => top::sessions(cli).await,
-        // `history`, `redo` and `quit` have no meaning as a single command.
+        // `history` and `redo` have no meaning as a single command.
         other => Err(format!("{other} is only available in the shell").into()),
     }
 }
@@ -205,7 +223,7 @@ fn help(cli: &Cli, name: Option<&String>) -> Result<(), CliError> {
     let json = |command: &CommandSpec| json!({ "name": command.name, "usage": command.usage, "about": command.about });
     if let Some(name) = name {
         let command = find(name)?;
-        cli.print(
+        cli.print_text(
             format_args!("{} {}\n    {}", command.name, command.usage, command.about),
             || json(command),
         );

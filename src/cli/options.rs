@@ -14,6 +14,9 @@ pub type OptionSpec = (&'static str, bool);
 /// The version with which a request applies to any version of a znode.
 pub(crate) const ANY_VERSION: i32 = -1;
 
+/// The most options of one command. Each letter of a word such as `-sss` is one.
+const OPTIONS_MAX: usize = 1_000;
+
 /// Describes an option without a value.
 pub(crate) const fn flag(name: &'static str) -> OptionSpec {
     (name, false)
@@ -30,6 +33,9 @@ pub enum OptionError {
     /// This word is not an option of the command.
     #[error("Unrecognized option: {0}")]
     Unrecognized(String),
+    /// There are more options than any command needs.
+    #[error("more than the limit of {OPTIONS_MAX} options")]
+    TooMany,
     /// The line ends before the value of this option.
     #[error("Missing argument for option: {0}")]
     MissingValue(&'static str),
@@ -71,7 +77,7 @@ impl ParsedArgs {
     /// Parses the words after a command's name. `known` lists the options that the command accepts.
     ///
     /// # Errors
-    /// An option is unknown, or its value is missing.
+    /// An option is unknown, its value is missing, or there are too many.
     pub fn parse(words: &[String], known: &[OptionSpec]) -> Result<ParsedArgs, OptionError> {
         let mut args = ParsedArgs::default();
         let mut words = words.iter();
@@ -99,6 +105,9 @@ impl ParsedArgs {
         let unrecognized = || OptionError::Unrecognized(word.to_owned());
         let mut rest = word.strip_prefix("--").unwrap_or(&word[1..]);
         while !rest.is_empty() {
+            if self.options.len() == OPTIONS_MAX {
+                return Err(OptionError::TooMany);
+            }
             let (option, takes_value) = first_option(rest, known).ok_or_else(unrecognized)?;
             rest = &rest[option.len()..];
             if !takes_value {

@@ -14,6 +14,9 @@ use crate::failure::CliError;
 /// The longest line or value: enough for a base64 value at the largest `jute.maxbuffer` in practical use.
 const INPUT_LEN_MAX: u64 = 96 << 20;
 
+/// The longest command or imported line, apart from a znode's data. By default, servers accept no longer request.
+pub(super) const METADATA_LEN_MAX: usize = 1 << 20;
+
 /// The byte order mark that some editors put at the start of a UTF-8 file.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
@@ -93,6 +96,9 @@ impl<R: Read> TextLines<R> {
 /// Replaces each non-ASCII byte in a comment with `?`, so that a comment in any encoding passes the UTF-8 check. The
 /// parts between carriage returns are examined separately, because a carriage return also ends a line of a script.
 fn make_comments_ascii(line: &mut [u8]) {
+    if line.is_ascii() {
+        return;
+    }
     let has_mark = line.starts_with(BYTE_ORDER_MARK.as_bytes());
     let start = if has_mark { BYTE_ORDER_MARK.len() } else { 0 };
     for part in line[start..].split_mut(|byte| *byte == b'\r') {

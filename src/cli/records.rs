@@ -1,18 +1,25 @@
 //! The form in which `cp`, `mv`, `export` and `import` transfer a znode: its relative path, data, ACL and kind.
 //!
-//! `json` converts it to and from a line of an exported file, and `writing` creates it on an ensemble.
+//! `json` converts it to and from a line of an exported file, `file` reads such lines, and `writing` creates it on an
+//! ensemble.
 
+mod file;
 mod json;
 mod writing;
 
+use std::fmt;
+
 use client::znodes::CreateMode;
+use output::errln;
 use proto::record::{Acl, CreateRequest, CreateTtlRequest, MultiOp};
 use tree::owner::Owner;
 
 use crate::failure::CliError;
 use crate::sequence::next_sequence;
 use crate::session::ZnodeLocation;
-use crate::walk::Visit;
+use crate::walk::{Visit, Walk};
+pub(super) use file::{ExportedLines, ReadError};
+pub(super) use json::ExportedLine;
 pub use json::{RecordError, fuzz_exported};
 pub use writing::{WriteCounts, write};
 
@@ -35,6 +42,28 @@ pub enum ZnodeKind {
     Ttl(i64),
 }
 
+impl ZnodeKind {
+    /// Returns the kind that `owner` stands for, or `None` for an ephemeral znode.
+    pub(super) fn from_owner(owner: Owner) -> Option<ZnodeKind> {
+        match owner {
+            Owner::None => Some(ZnodeKind::Persistent),
+            Owner::Container => Some(ZnodeKind::Container),
+            Owner::Ttl(ttl_ms) => Some(ZnodeKind::Ttl(ttl_ms)),
+            Owner::Session(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for ZnodeKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ZnodeKind::Persistent => f.write_str("a persistent znode"),
+            ZnodeKind::Container => f.write_str("a container"),
+            ZnodeKind::Ttl(ttl_ms) => write!(f, "a znode with a TTL of {ttl_ms} ms"),
+        }
+    }
+}
+
 /// A znode, independent of its location in a tree.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ZnodeRecord {
@@ -44,8 +73,9 @@ pub struct ZnodeRecord {
     pub data: Option<Vec<u8>>,
     /// The znode's ACL.
     pub acl: Vec<Acl<'static>>,
-    /// Whether the znode is persistent, a container or has a TTL.
-    pub kind: ZnodeKind,
+    /// Whether the znode is persistent, a container or has a TTL. If the source does not tell, a new znode is
+    /// persistent, and an existing one keeps its kind.
+    pub kind: Option<ZnodeKind>,
 }
 
 /// A record, and what a copy must know about the znode's children.
@@ -80,12 +110,9 @@ impl ZnodeRecord {
     /// # Errors
     /// The server has masked part of the ACL.
     pub fn from_visit(mut visit: Visit) -> Result<Option<ZnodeRecord>, CliError> {
-        let kind = match visit.owner() {
-            Owner::None => ZnodeKind::Persistent,
-            Owner::Container => ZnodeKind::Container,
-            Owner::Ttl(ttl_ms) => ZnodeKind::Ttl(ttl_ms),
-            Owner::Session(_) => return Ok(None),
-        };
+        if let Owner::Session(_) = visit.owner() {
+            return Ok(None);
+        }
 
         visit.acl.retain(|entry| !is_staged(entry));
         if visit.acl.iter().any(is_hidden) {
@@ -101,7 +128,7 @@ impl ZnodeRecord {
             path: visit.path,
             data: visit.data,
             acl: visit.acl,
-            kind,
+            kind: visit.kind.and_then(ZnodeKind::from_owner),
         }))
     }
 
@@ -116,7 +143,7 @@ impl ZnodeRecord {
         let path = Some(path.into());
         let data = self.data.as_deref();
         let acl = Some(self.acl.clone());
-        match self.kind {
+        match self.kind.unwrap_or(ZnodeKind::Persistent) {
             ZnodeKind::Persistent => MultiOp::Create(CreateRequest {
                 path,
                 data,
@@ -142,6 +169,17 @@ impl ZnodeRecord {
     /// Returns the operation that creates this znode below `root` in a multi.
     pub fn op(&self, root: &str) -> MultiOp<'_> {
         self.create(format!("{root}{}", self.path))
+    }
+}
+
+/// Warns if the walk of a copy's source has met a server that hides containers and TTLs.
+pub(super) fn warn_of_hidden_kinds(from: &ZnodeLocation, walk: &Walk) {
+    if walk.has_unknown_kind() {
+        errln!(
+            "warning: if {} has containers or znodes with a TTL, their copies are persistent. Its server does not report \
+             these kinds, because it runs ZooKeeper, an older Ringkeeper or another program",
+            from.name("")
+        );
     }
 }
 

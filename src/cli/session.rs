@@ -15,7 +15,7 @@ use proto::record::{Request, Stat};
 use serde_json::{Value, json};
 
 use crate::failure::CliError;
-use crate::show::base64;
+use crate::show::{base64, json_line, one_line};
 use crate::walk::{Visit, Walk, WalkDetail};
 use crate::watch_flag::NO_WATCH;
 
@@ -36,8 +36,11 @@ pub struct Cli {
     pub prints_watches: bool,
     /// Whether output is printed as JSON.
     pub as_json: bool,
-    /// Whether output is text on a terminal, where long values and lists are truncated.
+    /// Whether output is text on a terminal, where binary values are printed in hexadecimal.
     pub is_terminal: bool,
+    /// Whether long values and lists are truncated. Only the interactive shell does that, because a terminal such as
+    /// that of `docker exec -t` may lead to a file.
+    pub shortens_output: bool,
 }
 
 /// The location of a znode, on the current ensemble or on another one.
@@ -134,6 +137,7 @@ impl Cli {
             prints_watches: true,
             as_json,
             is_terminal,
+            shortens_output: false,
         }
     }
 
@@ -163,10 +167,15 @@ impl Cli {
         reply.ok_or_else(|| CliError::no_node(typed_path))
     }
 
-    /// Prints a result: as one line of JSON with `--json`, and as `text` otherwise.
-    pub(super) fn print(&self, text: impl Display, json: impl FnOnce() -> Value) {
+    /// Prints a result as one line: JSON with `--json`, and otherwise `row` with its control characters escaped.
+    pub(super) fn print(&self, row: impl Display, json: impl FnOnce() -> Value) {
+        self.print_text(one_line(&row.to_string()), json);
+    }
+
+    /// Like [`print`](Cli::print), for several lines or a znode's data. The caller must escape the names in `text`.
+    pub(super) fn print_text(&self, text: impl Display, json: impl FnOnce() -> Value) {
         if self.as_json {
-            outln!("{}", json());
+            outln!("{}", json_line(&json()));
         } else {
             outln!("{text}");
         }
@@ -175,7 +184,7 @@ impl Cli {
     /// Like [`print`](Cli::print), for a command that changes znodes. Its text goes to stderr, as in zkCli.
     pub(super) fn report(&self, text: impl Display, json: impl FnOnce() -> Value) {
         if self.as_json {
-            outln!("{}", json());
+            outln!("{}", json_line(&json()));
         } else {
             errln!("{text}");
         }

@@ -18,18 +18,18 @@ use std::io::{self, IsTerminal};
 use client::handle::Events;
 use client::{ClientError, State};
 use futures_channel::{mpsc, oneshot};
-use futures_lite::{Stream, StreamExt, future, stream};
+use futures_lite::{Stream, StreamExt, future};
 use output::errln;
 use serde_json::json;
 use signal_hook::consts::SIGINT;
 
-use crate::failure::CliError;
+use crate::failure::{CliError, FAILED, INTERRUPTED};
 use crate::operations::dispatch;
 use crate::operations::watches::{event_json, event_text};
 use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
 use crate::staged_acl::StagedAcls;
 use crate::watch_flag::NO_WATCH;
-use crate::words::words;
+use crate::words::{TooManyWords, words};
 use editor::{Editor, EditorEvent};
 use history::History;
 pub use interrupt::final_signal;
@@ -48,10 +48,22 @@ pub struct Shell {
     history: History,
     /// The exit code of the last command.
     exit_code: u8,
-    /// Whether a script ends at its first failure.
-    stops_on_error: bool,
+    /// How many commands have failed.
+    failures: u64,
+    on_failure: OnFailure,
     /// Signals that interrupt the running command.
     signals: mpsc::UnboundedReceiver<i32>,
+}
+
+/// What a script does after a command has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnFailure {
+    /// It continues, and finally exits with 1.
+    Continue,
+    /// It ends with that command's exit code.
+    Stop,
+    /// As in zkCli, it continues, and exits with the code of its last command.
+    Forget,
 }
 
 /// Whether the shell reads another line or exits.
@@ -65,22 +77,17 @@ enum Next {
 
 impl Shell {
     /// Creates a shell for a session.
-    pub fn new(cli: Cli, signals: mpsc::UnboundedReceiver<i32>) -> Shell {
+    pub fn new(cli: Cli, on_failure: OnFailure, signals: mpsc::UnboundedReceiver<i32>) -> Shell {
         let events = cli.client.events();
         Shell {
             cli,
             events,
             history: History::default(),
             exit_code: 0,
-            stops_on_error: false,
+            failures: 0,
+            on_failure,
             signals,
         }
-    }
-
-    /// Sets whether a script ends at the first command that fails, with that command's exit code.
-    #[must_use]
-    pub fn stop_on_error(self, stops_on_error: bool) -> Shell {
-        Shell { stops_on_error, ..self }
     }
 
     /// Runs a single command, closes the session, and returns the exit code.
@@ -90,14 +97,8 @@ impl Shell {
         self.exit_code
     }
 
-    /// Runs one command per line, and returns the exit code of the last one.
-    pub async fn script(&mut self, lines: mpsc::Receiver<String>) -> u8 {
-        let numbered = stream::iter(1..).zip(lines);
-        let lines = numbered.map(|(number, text)| Ok(ScriptLine { number, text }));
-        self.run_lines(lines).await
-    }
-
-    /// Like [`script`](Shell::script), for standard input. A line that cannot be read ends the script with code 1.
+    /// Runs one command for each line of standard input, and returns the exit code. A line that cannot be read ends the
+    /// script with code 1.
     ///
     /// # Errors
     /// The thread that reads the input cannot be started.
@@ -106,6 +107,7 @@ impl Shell {
     }
 
     async fn run_lines(&mut self, mut lines: impl Stream<Item = Result<ScriptLine, CliError>> + Unpin) -> u8 {
+        let mut first_failed_line = None;
         loop {
             let signalled = async {
                 next_signal(&mut self.signals).await;
@@ -123,13 +125,36 @@ impl Shell {
             if self.run_line(&line.text).await != Next::Line {
                 break;
             }
-            if self.stops_on_error && self.exit_code != 0 {
-                errln!("The script stopped at line {}", line.number);
-                break;
+            if self.failures > 0 {
+                first_failed_line.get_or_insert(line.number);
+                if self.on_failure == OnFailure::Stop {
+                    break;
+                }
             }
         }
         self.cli.client.close().await;
-        self.exit_code
+        match first_failed_line {
+            Some(number) if self.exit_code != INTERRUPTED => self.conclude_failed_script(number),
+            _ => self.exit_code,
+        }
+    }
+
+    /// Reports where a script has first failed, and returns its exit code.
+    fn conclude_failed_script(&self, line_number: u64) -> u8 {
+        match self.on_failure {
+            OnFailure::Continue => {
+                errln!(
+                    "{} of the script's commands failed, the first at line {line_number}",
+                    self.failures
+                );
+                FAILED
+            }
+            OnFailure::Stop => {
+                errln!("The script stopped at line {line_number}");
+                self.exit_code
+            }
+            OnFailure::Forget => self.exit_code,
+        }
     }
 
     /// Runs an interactive shell on the terminal, and returns the exit code of the last command.
@@ -138,26 +163,38 @@ impl Shell {
     /// The terminal cannot be used.
     pub async fn interactive(&mut self) -> io::Result<u8> {
         let editor = Editor::start()?;
+        self.cli.shortens_output = self.cli.is_terminal;
         let first_prompt_at = self.cli.client.now().plus(FIRST_PROMPT_WAIT_MS);
         let connected = async { drop(self.cli.client.connected().await) };
         future::or(connected, self.cli.client.sleep_until(first_prompt_at)).await;
 
         loop {
             editor.prompt(self.prompt());
-            let line = match self.next_input(&editor).await {
-                EditorEvent::Line(line) => line,
+            let lines = match self.next_input(&editor).await {
+                EditorEvent::Lines(lines) => lines,
                 EditorEvent::Interrupted => continue,
                 EditorEvent::End | EditorEvent::ListChildren { .. } => break,
             };
             // Like other interactive shells, ignore signals that arrived at the prompt.
             self.discard_signals().await;
-            let next = self.run_line(&line).await;
+            let next = self.run_entered(&lines).await;
             if !matches!(next, Next::Line | Next::Signal(SIGINT)) {
                 break;
             }
         }
         self.cli.client.close().await;
         Ok(self.exit_code)
+    }
+
+    /// Runs the lines that were entered together. `quit` or a signal discards the remaining ones.
+    async fn run_entered(&mut self, lines: &[String]) -> Next {
+        for line in lines {
+            let next = self.run_line(line).await;
+            if next != Next::Line {
+                return next;
+            }
+        }
+        Next::Line
     }
 
     /// Discards the signals that have already arrived.
@@ -204,24 +241,31 @@ impl Shell {
 
     /// Runs one line, adds it to the history, and prints the watch events that have arrived.
     async fn run_line(&mut self, line: &str) -> Next {
-        let mut line = line.to_owned();
-        let mut command = words(&line);
+        self.split_and_run(line).await.unwrap_or_else(|error| {
+            self.fail(&CliError::new(error));
+            Next::Line
+        })
+    }
+
+    async fn split_and_run(&mut self, line: &str) -> Result<Next, TooManyWords> {
+        let mut command = words(line)?;
         if command.is_empty() {
-            return Next::Line;
+            return Ok(Next::Line);
         }
 
+        let mut line = line.to_owned();
         if command[0] == "redo" {
             let Some(earlier) = self.line_to_redo(&command) else {
                 self.fail(&"redo: expected a command number from history".into());
-                return Next::Line;
+                return Ok(Next::Line);
             };
             line = earlier;
-            command = words(&line);
+            command = words(&line)?;
         }
         self.history.push(line);
 
         let next = match command[0].as_str() {
-            "quit" | "exit" => return Next::End,
+            "quit" | "exit" => return Ok(Next::End),
             "history" => {
                 self.print_history();
                 Next::Line
@@ -229,7 +273,7 @@ impl Shell {
             _ => self.run(&command).await,
         };
         self.print_events();
-        next
+        Ok(next)
     }
 
     /// Returns the line that a `redo` command names, unless that is another `redo`.
@@ -246,7 +290,7 @@ impl Shell {
     fn print_history(&self) {
         for (number, line) in self.history.recent() {
             let json = || json!({ "number": number, "command": line });
-            self.cli.print(format_args!("{number} - {line}"), json);
+            self.cli.print_text(format_args!("{number} - {line}"), json);
         }
     }
 
@@ -254,7 +298,7 @@ impl Shell {
         let cli = &self.cli;
         while let Some(event) = self.events.take() {
             if cli.prints_watches {
-                cli.print(event_text(cli, &event), || event_json(cli, &event));
+                cli.print_text(event_text(cli, &event), || event_json(cli, &event));
             }
         }
     }
@@ -305,6 +349,7 @@ impl Shell {
     /// Prints an error, and records its exit code.
     fn fail(&mut self, error: &CliError) {
         self.exit_code = error.code;
+        self.failures += 1;
         if !error.text.is_empty() {
             errln!("{}", error.text);
         }

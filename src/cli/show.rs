@@ -1,5 +1,6 @@
-//! Formats znode data, stats and ACLs as zkCli does. Long output is truncated on a terminal.
+//! Formats znode data, stats and ACLs as zkCli does. Long output is truncated in the interactive shell.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use base64::Engine as _;
@@ -9,11 +10,9 @@ use serde_json::{Value, json};
 use time_format::dates::java_date;
 use tree::acl::{letters, perms};
 
-use crate::failure::CliError;
-
-/// Maximum number of bytes of a value that are shown on a terminal.
-const SCREEN_BYTES: usize = 8 << 10;
-/// Maximum number of names in a list, or of characters in a `grep` line, that are shown on a terminal.
+/// Maximum number of bytes of a value that the interactive shell shows.
+pub(super) const SCREEN_BYTES: usize = 8 << 10;
+/// Maximum number of names in a list, or of characters in a `grep` line, that the interactive shell shows.
 pub const SCREEN_NAMES: usize = 1_000;
 /// Bytes per line of a hex dump.
 const DUMP_WIDTH: usize = 16;
@@ -29,12 +28,6 @@ pub enum AclError {
     UnknownPermission(char),
 }
 
-impl From<AclError> for CliError {
-    fn from(error: AclError) -> CliError {
-        CliError::new(error)
-    }
-}
-
 /// Encodes `data` as base64.
 pub fn base64(data: &[u8]) -> String {
     STANDARD.encode(data)
@@ -45,10 +38,36 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }
 
-/// Formats a value for a terminal: text unchanged, and binary data as a hex dump. Long values are truncated.
-pub fn format_for_terminal(data: &[u8]) -> String {
-    let is_truncated = data.len() > SCREEN_BYTES;
-    let visible = &data[..data.len().min(SCREEN_BYTES)];
+/// Escapes the control characters of a name, as in `\x0a`, so that it cannot start a row of its own. A valid path has
+/// none, but the id in an ACL can, and so can a path on another kind of server.
+pub fn one_line(name: &str) -> Cow<'_, str> {
+    escape_controls(name, |code| format!("\\x{code:02x}"))
+}
+
+/// Formats JSON without the control characters that its syntax allows, whose escapes for a terminal would be invalid.
+pub fn json_line(json: &Value) -> String {
+    escape_controls(&json.to_string(), |code| format!("\\u{code:04x}")).into_owned()
+}
+
+fn escape_controls(text: &str, escape: fn(u32) -> String) -> Cow<'_, str> {
+    if !text.contains(char::is_control) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            escaped += &escape(character.into());
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// Formats the first `len_max` bytes of a value for a terminal: text unchanged, and binary data as a hex dump.
+pub fn format_for_terminal(data: &[u8], len_max: usize) -> String {
+    let is_truncated = data.len() > len_max;
+    let visible = &data[..data.len().min(len_max)];
     let text = match str::from_utf8(visible) {
         Ok(text) => Some(text),
         // Truncation has split a UTF-8 character.
@@ -64,7 +83,7 @@ pub fn format_for_terminal(data: &[u8]) -> String {
     };
     if is_truncated {
         let len = data.len();
-        formatted += &format!("\n… {len} bytes in total; pipe the output to a pager or a file to see the rest");
+        formatted += &format!("\n… {len} bytes in total; run the command outside the shell to see the rest");
     }
     formatted
 }
@@ -204,9 +223,9 @@ mod tests {
 
     #[test]
     fn terminal_output_is_text_or_a_hex_dump_and_is_truncated() {
-        assert_eq!(format_for_terminal(b"one\ntwo"), "one\ntwo");
-        assert!(format_for_terminal(b"\x1b[2J").contains("|00000000| 1b 5b 32 4a"));
-        let long = format_for_terminal("é".repeat(100_000).as_bytes());
+        assert_eq!(format_for_terminal(b"one\ntwo", SCREEN_BYTES), "one\ntwo");
+        assert!(format_for_terminal(b"\x1b[2J", SCREEN_BYTES).contains("|00000000| 1b 5b 32 4a"));
+        let long = format_for_terminal("é".repeat(100_000).as_bytes(), SCREEN_BYTES);
         assert!(long.len() < 2 * SCREEN_BYTES, "{}", long.len());
         assert!(long.contains("200000 bytes in total"));
     }

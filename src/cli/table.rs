@@ -3,10 +3,16 @@
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
 
-/// Formats a borderless table. All columns but the first are right-aligned.
+use crate::show::one_line;
+
+/// Formats a borderless table. All columns but the first are right-aligned. Control characters are escaped, so that
+/// each row is one line.
 pub fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
-    table.load_style(NOTHING).set_header(head).add_rows(rows);
+    table.load_style(NOTHING).set_header(head);
+    for row in rows {
+        table.add_row(row.iter().map(|cell| one_line(cell).into_owned()));
+    }
     for (index, column) in table.column_iter_mut().enumerate() {
         let alignment = if index == 0 {
             CellAlignment::Left

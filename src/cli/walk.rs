@@ -10,17 +10,18 @@
 //! were read ahead.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::vec::IntoIter;
 
+use client::core::Reply;
 use client::error::ClientError;
 use client::handle::Client;
+use client::kinds::StatAndKind;
 use client::znodes::decoded;
-use proto::record::{
-    Acl, ExistsRequest, ExistsResponse, GetAclRequest, GetAclResponse, GetDataRequest, GetDataResponse, Id, Request,
-    Stat,
-};
-use tree::owner::{Owner, OwnerRules};
+use futures_lite::future;
+use proto::record::{Acl, GetAclRequest, GetAclResponse, GetDataRequest, GetDataResponse, Id, Request, Stat};
+use tree::owner::Owner;
 
 /// How many znodes are read in one batch.
 const BATCH_LEN: usize = 200;
@@ -32,11 +33,11 @@ const DATA_BATCH_LEN: usize = 16;
 pub enum WalkDetail {
     /// Nothing else.
     Names,
-    /// The stat.
+    /// The stat and the kind.
     Stat,
     /// The stat and the data.
     Data,
-    /// The stat, the data and the ACL.
+    /// The stat, the kind, the data and the ACL.
     All,
 }
 
@@ -66,18 +67,19 @@ pub struct Visit {
     /// `has_more_children` is set.
     pub children: Vec<String>,
     has_more_children: bool,
+    /// The znode's kind, if it was requested and the server reports it.
+    pub(crate) kind: Option<Owner>,
     /// Set if the server rejected a request for this znode. The walk fails when it reaches the znode.
     refused: Option<ClientError>,
 }
 
 impl Visit {
-    /// Returns what the stat's `ephemeralOwner` stands for: a session, a container or a TTL.
+    /// Returns the znode's kind. If the server hides containers and TTLs, they appear as persistent znodes.
     pub(crate) fn owner(&self) -> Owner {
-        let rules = OwnerRules {
-            extended_types: true,
-            emulate_353: false,
-        };
-        rules.classify(self.stat.ephemeral_owner)
+        match self.stat.ephemeral_owner {
+            0 => self.kind.unwrap_or(Owner::None),
+            session => Owner::Session(session),
+        }
     }
 
     /// Returns the name after which the next page of children begins, if there is one.
@@ -154,6 +156,8 @@ pub struct Walk {
     watches: bool,
     /// How many children of each znode are visited.
     children_max: usize,
+    /// Whether a znode was visited whose kind is unknown.
+    has_unknown_kind: bool,
 }
 
 impl Walk {
@@ -169,6 +173,7 @@ impl Walk {
             levels: Vec::new(),
             watches: false,
             children_max: usize::MAX,
+            has_unknown_kind: false,
         };
         let root = walk.read(vec![String::new()]).await?;
         walk.levels.push(Level {
@@ -229,6 +234,11 @@ impl Walk {
         }
     }
 
+    /// Returns whether the kind of a visited znode is unknown, because the server hides it or it was not requested.
+    pub(crate) fn has_unknown_kind(&self) -> bool {
+        self.has_unknown_kind
+    }
+
     /// Skips the descendants of the znode that was entered last.
     pub fn skip(&mut self) {
         if let Some(level) = self.levels.last_mut() {
@@ -252,6 +262,8 @@ impl Walk {
         if let Some(refused) = visit.refused.take() {
             return Err(refused);
         }
+        self.has_unknown_kind |= visit.kind.is_none();
+
         // Reading ahead has fetched only a short first page of children, so add a full one.
         if let Some(after) = visit.next_after() {
             let path = absolute(&self.root, &visit.path);
@@ -285,19 +297,12 @@ impl Walk {
         let mut visits: Vec<Visit> = paths.into_iter().map(new_visit).collect();
         match self.detail {
             WalkDetail::Names => {}
-            WalkDetail::Stat => {
-                let request = |path| Request::Exists(ExistsRequest { path, watch: false });
-                self.request_each(&mut visits, request, store_stat).await?;
+            WalkDetail::Stat => self.read_stats(&mut visits).await?,
+            WalkDetail::Data => self.read_data(&mut visits).await?,
+            WalkDetail::All => {
+                self.read_data(&mut visits).await?;
+                self.read_acls_and_kinds(&mut visits).await?;
             }
-            WalkDetail::Data | WalkDetail::All => {
-                let request = |path| Request::GetData(GetDataRequest { path, watch: false });
-                self.request_each(&mut visits, request, store_data).await?;
-            }
-        }
-
-        if self.detail == WalkDetail::All {
-            let request = |path| Request::GetAcl(GetAclRequest { path });
-            self.request_each(&mut visits, request, store_acl).await?;
         }
 
         let mut visits = self.read_children(visits).await;
@@ -309,7 +314,7 @@ impl Walk {
     async fn read_children(&self, visits: Vec<Visit>) -> Vec<Visit> {
         let may_have_children = |visit: &Visit| self.detail == WalkDetail::Names || visit.stat.num_children > 0;
         let (parents, mut complete): (Vec<Visit>, Vec<Visit>) = visits.into_iter().partition(may_have_children);
-        let paths: Vec<String> = parents.iter().map(|visit| absolute(&self.root, &visit.path)).collect();
+        let paths = self.absolute_paths(&parents);
         let pages = self.client.first_pages(&paths, self.watches).await;
 
         for (mut visit, page) in parents.into_iter().zip(pages) {
@@ -326,49 +331,90 @@ impl Walk {
         complete
     }
 
-    /// Sends one request per znode, and calls `store` with the znode, the encoded response and the absolute path.
-    /// Znodes that no longer exist are removed from `visits`.
+    async fn read_stats(&self, visits: &mut Vec<Visit>) -> Result<(), ClientError> {
+        let results = self.client.stats_and_kinds(&self.absolute_paths(visits)).await;
+        store_each(visits, results, |visit, found| {
+            visit.kind = reported_kind(&found);
+            visit.stat = found.stat;
+            Ok(())
+        })
+    }
+
+    async fn read_data(&self, visits: &mut Vec<Visit>) -> Result<(), ClientError> {
+        let request = |path| Request::GetData(GetDataRequest { path, watch: false });
+        let results = self.request_each(&self.absolute_paths(visits), request).await;
+        store_each(visits, results, |visit, reply| {
+            let response: GetDataResponse<'_> = decoded(&reply.record, &absolute(&self.root, &visit.path))?;
+            visit.data = response.data.map(<[u8]>::to_vec);
+            visit.stat = response.stat;
+            Ok(())
+        })
+    }
+
+    /// Reads both in one round trip. The stat stays the one that was read with the data.
+    async fn read_acls_and_kinds(&self, visits: &mut Vec<Visit>) -> Result<(), ClientError> {
+        let paths = self.absolute_paths(visits);
+        let acls = self.request_each(&paths, |path| Request::GetAcl(GetAclRequest { path }));
+        let (acls, kinds) = future::zip(acls, self.client.stats_and_kinds(&paths)).await;
+        let results = acls.into_iter().zip(kinds).map(|(acl, kind)| Ok(acl?.zip(kind?)));
+        store_each(visits, results, |visit, (reply, found)| {
+            let response: GetAclResponse<'_> = decoded(&reply.record, &absolute(&self.root, &visit.path))?;
+            visit.acl = response.acl.into_iter().map(owned_acl).collect();
+            visit.kind = reported_kind(&found);
+            Ok(())
+        })
+    }
+
+    /// Sends one request for each of these absolute paths.
     async fn request_each(
         &self,
-        visits: &mut Vec<Visit>,
+        paths: &[String],
         request: impl Fn(Cow<'static, str>) -> Request<'static>,
-        store: impl Fn(&mut Visit, &[u8], &str) -> Result<(), ClientError>,
-    ) -> Result<(), ClientError> {
-        let paths: Vec<String> = visits.iter().map(|visit| absolute(&self.root, &visit.path)).collect();
+    ) -> Vec<Result<Option<Reply>, ClientError>> {
         let requests: Vec<Request<'_>> = paths.iter().map(|path| request(path.clone().into())).collect();
-        let replies = self.client.read_all(&requests, &paths).await;
-        let mut existing = Vec::with_capacity(visits.len());
-        for ((mut visit, path), reply) in visits.drain(..).zip(&paths).zip(replies) {
-            match reply {
-                Ok(Some(reply)) => store(&mut visit, &reply.record, path)?,
-                Ok(None) => continue,
-                // Defer the error until the walk reaches this znode, so that the readable znodes before it are still
-                // visited.
-                Err(refused) => visit.refused = Some(refused),
-            }
-            existing.push(visit);
-        }
-        *visits = existing;
-        Ok(())
+        self.client.read_all(&requests, paths).await
+    }
+
+    fn absolute_paths(&self, visits: &[Visit]) -> Vec<String> {
+        visits.iter().map(|visit| absolute(&self.root, &visit.path)).collect()
     }
 }
 
-fn store_stat(visit: &mut Visit, record: &[u8], path: &str) -> Result<(), ClientError> {
-    let response: ExistsResponse = decoded(record, path)?;
-    visit.stat = response.stat;
-    Ok(())
+/// Compares two paths by the order in which a [`Walk`] visits them.
+pub(crate) fn order(left: &str, right: &str) -> Ordering {
+    left.split('/').cmp(right.split('/'))
 }
 
-fn store_data(visit: &mut Visit, record: &[u8], path: &str) -> Result<(), ClientError> {
-    let response: GetDataResponse<'_> = decoded(record, path)?;
-    visit.data = response.data.map(<[u8]>::to_vec);
-    visit.stat = response.stat;
-    Ok(())
+/// Returns a znode's kind, or `None` if the server hides it.
+pub(crate) fn reported_kind(found: &StatAndKind) -> Option<Owner> {
+    let session = found.stat.ephemeral_owner;
+    match &found.kind {
+        _ if session != 0 => Some(Owner::Session(session)),
+        None => None,
+        Some(kind) if kind.is_container => Some(Owner::Container),
+        Some(kind) if kind.ttl_ms != 0 => Some(Owner::Ttl(kind.ttl_ms)),
+        Some(_) => Some(Owner::None),
+    }
 }
 
-fn store_acl(visit: &mut Visit, record: &[u8], path: &str) -> Result<(), ClientError> {
-    let response: GetAclResponse<'_> = decoded(record, path)?;
-    visit.acl = response.acl.into_iter().map(owned_acl).collect();
+/// Calls `store` with each znode and its result. Znodes that no longer exist are removed from `visits`.
+fn store_each<T>(
+    visits: &mut Vec<Visit>,
+    results: impl IntoIterator<Item = Result<Option<T>, ClientError>>,
+    store: impl Fn(&mut Visit, T) -> Result<(), ClientError>,
+) -> Result<(), ClientError> {
+    let mut existing = Vec::with_capacity(visits.len());
+    for (mut visit, result) in visits.drain(..).zip(results) {
+        match result {
+            Ok(Some(found)) => store(&mut visit, found)?,
+            Ok(None) => continue,
+            // Defer the error until the walk reaches this znode, so that the readable znodes before it are still
+            // visited.
+            Err(refused) => visit.refused = Some(refused),
+        }
+        existing.push(visit);
+    }
+    *visits = existing;
     Ok(())
 }
 
@@ -386,5 +432,17 @@ pub fn owned_acl(acl: Acl<'_>) -> Acl<'static> {
             scheme: own(acl.id.scheme),
             id: own(acl.id.id),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_sort_in_depth_first_order() {
+        let mut paths = ["/a-b", "/a/b", "", "/b", "/a"];
+        paths.sort_by(|a, b| order(a, b));
+        assert_eq!(paths, ["", "/a", "/a/b", "/a-b", "/b"]);
     }
 }

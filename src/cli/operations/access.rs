@@ -10,7 +10,7 @@ use super::nodes::show_stat;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::session::Cli;
-use crate::show::{acl_text, parse_acl, stat_json, stat_text};
+use crate::show::{acl_text, json_line, one_line, parse_acl, stat_json, stat_text};
 use crate::walk::WalkDetail;
 
 /// Runs `getAcl`, which prints each entry on two lines, as zkCli does.
@@ -21,13 +21,14 @@ pub(super) async fn get_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError
     let response: GetAclResponse<'_> = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let list: Vec<String> = response.acl.iter().map(acl_text).collect();
-        outln!("{}", json!({ "acl": list, "stat": stat_json(&response.stat) }));
+        let json = json!({ "acl": list, "stat": stat_json(&response.stat) });
+        outln!("{}", json_line(&json));
         return Ok(());
     }
 
     for acl in &response.acl {
-        let scheme = acl.id.scheme.as_deref().unwrap_or_default();
-        let id = acl.id.id.as_deref().unwrap_or_default();
+        let scheme = one_line(acl.id.scheme.as_deref().unwrap_or_default());
+        let id = one_line(acl.id.id.as_deref().unwrap_or_default());
         outln!("'{scheme},'{id}\n: {}", letters(acl.perms));
     }
 

@@ -10,6 +10,7 @@ use crate::failure::CliError;
 use crate::member_survey::{MemberReport, MemberSurvey};
 use crate::options::ParsedArgs;
 use crate::session::Cli;
+use crate::show::one_line;
 
 /// The ephemeral znodes of a session.
 struct Ephemerals {
@@ -51,12 +52,12 @@ pub(super) async fn close_session(cli: &Cli, args: &ParsedArgs) -> Result<(), Cl
         lines.push(format!("Ephemeral znodes deleted: {count}"));
     }
 
-    lines.extend(paths.iter().map(|path| format!("  {path}")));
+    lines.extend(paths.iter().map(|path| format!("  {}", one_line(path))));
     let unlisted = count.saturating_sub(paths.len() as i64);
     if unlisted > 0 {
         lines.push(format!("  and {unlisted} more"));
     }
-    cli.print(lines.join("\n"), || result);
+    cli.print_text(lines.join("\n"), || result);
     Ok(())
 }
 

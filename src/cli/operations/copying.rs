@@ -6,7 +6,7 @@ use crate::copier::Copier;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::overlap::{Overlap, overlap, relative};
-use crate::records::{CopiedZnode, WriteCounts};
+use crate::records::{CopiedZnode, WriteCounts, warn_of_hidden_kinds};
 use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
 use crate::walk::WalkDetail;
@@ -72,6 +72,7 @@ async fn copy(
     }
 
     let written = copier.finish().await?;
+    warn_of_hidden_kinds(from, &walk);
     if ephemerals > 0 {
         errln!("{ephemerals} ephemeral nodes were not copied: they belong to sessions");
     }

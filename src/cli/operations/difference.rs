@@ -4,12 +4,11 @@ use std::cmp::Ordering;
 
 use serde_json::json;
 
-use super::transfer::order;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::acl_text;
-use crate::walk::{Visit, Walk, WalkDetail};
+use crate::walk::{Visit, Walk, WalkDetail, order};
 
 /// The traversal of one of the two subtrees.
 struct DiffSide<'p> {
@@ -146,6 +145,8 @@ fn differing_aspects(left: &Visit, right: &Visit) -> Vec<&'static str> {
     }
     if left.stat.ephemeral_owner != right.stat.ephemeral_owner {
         aspects.push("owner");
+    } else if left.kind.zip(right.kind).is_some_and(|(left, right)| left != right) {
+        aspects.push("kind");
     }
     aspects
 }

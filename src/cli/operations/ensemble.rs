@@ -30,7 +30,7 @@ pub(super) async fn config(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
     } else {
         text.into_owned()
     };
-    cli.print(&text, || json!({ "config": text }));
+    cli.print_text(&text, || json!({ "config": text }));
     if args.has("s") {
         show_stat(cli, &response.stat);
     }
@@ -82,7 +82,7 @@ pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliErro
     let reply = cli.request(&Request::Reconfig(request), "").await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.map_error(error))?;
     let text = String::from_utf8_lossy(response.data.unwrap_or_default());
-    cli.print(
+    cli.print_text(
         format_args!("Committed new configuration:\n{text}"),
         || json!({ "config": text }),
     );

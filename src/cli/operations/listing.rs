@@ -9,10 +9,10 @@ use tree::owner::Owner;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::session::Cli;
-use crate::show::SCREEN_NAMES;
+use crate::show::{SCREEN_NAMES, one_line};
 use crate::walk::{Visit, WalkDetail, WalkStep};
 
-/// How many children of each znode `tree` shows on a terminal.
+/// How many children of each znode `tree` shows in the interactive shell.
 const SCREEN_CHILDREN: usize = 100;
 /// The longest pattern of `find -name`, in characters.
 const GLOB_LEN_MAX: usize = 1_000;
@@ -43,7 +43,7 @@ fn name(path: &str) -> &str {
 pub(super) async fn tree(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = args.path_or_root(0);
     let depth_max: usize = args.number("d")?.unwrap_or(usize::MAX);
-    let children_max = if cli.is_terminal && !args.has("a") {
+    let children_max = if cli.shortens_output && !args.has("a") {
         SCREEN_CHILDREN
     } else {
         usize::MAX
@@ -219,14 +219,12 @@ fn print_matches(cli: &Cli, path: &str, data: &[u8], pattern: &regex::bytes::Reg
     };
     for line in text.lines().filter(|line| pattern.is_match(line.as_bytes())) {
         let json = || json!({ "path": path, "line": line });
-        cli.print(format_args!("{path}: {}", truncate_for_terminal(cli, line)), json);
+        let (shown, ellipsis) = match line.char_indices().nth(SCREEN_NAMES) {
+            Some((end, _)) if cli.shortens_output => (&line[..end], "…"),
+            _ => (line, ""),
+        };
+        cli.print_text(format_args!("{}: {shown}{ellipsis}", one_line(path)), json);
     }
-}
-
-/// Truncates a long line when the output is a terminal.
-fn truncate_for_terminal<'l>(cli: &Cli, line: &'l str) -> &'l str {
-    let end = line.char_indices().nth(SCREEN_NAMES).map_or(line.len(), |(at, _)| at);
-    if cli.is_terminal { &line[..end] } else { line }
 }
 
 #[cfg(test)]

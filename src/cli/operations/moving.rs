@@ -19,7 +19,7 @@ use crate::copier::{Copier, progress};
 use crate::failure::{ATTEMPTS_MAX, CliError};
 use crate::options::ParsedArgs;
 use crate::overlap::{Overlap, overlap, relative};
-use crate::records::CopiedZnode;
+use crate::records::{CopiedZnode, warn_of_hidden_kinds};
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::acl_text;
 use crate::staged_acl::StagedAcls;
@@ -55,7 +55,7 @@ struct SubtreeStart {
     is_complete: bool,
 }
 
-/// Runs `mv`. It prints nothing unless it fails.
+/// Runs `mv`. It prints only errors and warnings.
 pub(super) async fn mv(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     let from = cli.locate(&args.words[0]).await?;
     let to = cli.locate(&args.words[1]).await?;
@@ -76,7 +76,9 @@ async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, copier: Copier<'
     if is_complete && from.client.is_same(&to.client) {
         let is_merge = copier.force && to.exists("").await?;
         if !is_merge {
-            return move_atomically(from, to, &records, &source.originals).await;
+            move_atomically(from, to, &records, &source.originals).await?;
+            warn_of_hidden_kinds(from, &source.walk);
+            return Ok(());
         }
     }
 
@@ -87,6 +89,7 @@ async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, copier: Copier<'
     );
     let copied = copy_subtree(records, &mut source, copier).await;
     copied.map_err(|error| error.followed_by(&outcome))?;
+    warn_of_hidden_kinds(from, &source.walk);
 
     let outcome = format!("The nodes that were not moved remain in {}. {retry}", from.name(""));
     delete_copied(from, &source.originals)

@@ -20,7 +20,10 @@ use crate::options::ParsedArgs;
 use crate::reading::read_file;
 use crate::records::TTL_FLAGS;
 use crate::session::{Cli, data_json};
-use crate::show::{SCREEN_NAMES, base64, format_for_terminal, from_base64, hex_dump, parse_acl, stat_json, stat_text};
+use crate::show::{
+    SCREEN_BYTES, SCREEN_NAMES, base64, format_for_terminal, from_base64, hex_dump, json_line, one_line, parse_acl,
+    stat_json, stat_text,
+};
 use crate::walk::WalkDetail;
 
 /// The create flags of a sequential TTL znode.
@@ -29,7 +32,7 @@ const DATA_TWICE: &str = "too many arguments: give the data either as an argumen
 
 /// Prints a stat with one field per line, or as JSON.
 pub(super) fn show_stat(cli: &Cli, stat: &Stat) {
-    cli.print(stat_text(stat), || stat_json(stat));
+    cli.print_text(stat_text(stat), || stat_json(stat));
 }
 
 /// The data for `create` or `set`, and the words that follow it.
@@ -158,7 +161,7 @@ fn wants_watch(args: &ParsedArgs) -> Result<bool, CliError> {
     }
 }
 
-/// Runs `get`, which prints a znode's data. On a terminal, it is escaped and truncated.
+/// Runs `get`, which prints a znode's data. On a terminal, it is escaped.
 pub(super) async fn get(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
     let watch = wants_watch(args)?;
@@ -174,10 +177,8 @@ pub(super) async fn get(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let response: GetDataResponse<'_> = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let (key, data) = data_json(response.data);
-        outln!(
-            "{}",
-            json!({ "path": typed_path, key: data, "stat": stat_json(&response.stat) })
-        );
+        let json = json!({ "path": typed_path, key: data, "stat": stat_json(&response.stat) });
+        outln!("{}", json_line(&json));
         return Ok(());
     }
 
@@ -203,7 +204,8 @@ fn print_data(cli: &Cli, args: &ParsedArgs, data: Option<&[u8]>) -> Result<(), C
     } else if args.has("b") {
         Some(base64(data))
     } else if cli.is_terminal {
-        Some(escape(format_for_terminal(data).as_bytes()))
+        let len_max = if cli.shortens_output { SCREEN_BYTES } else { usize::MAX };
+        Some(escape(format_for_terminal(data, len_max).as_bytes()))
     } else {
         None
     };
@@ -289,7 +291,7 @@ pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     if args.has("R") {
         drop(page);
         ls_all(cli, typed_path, watch).await?;
-    } else if page.next_after.is_some() && (cli.as_json || !cli.is_terminal) {
+    } else if page.next_after.is_some() && !cli.shortens_output {
         show_pages(cli, &path, page).await?;
     } else {
         // The stat also counts the children on later pages.
@@ -304,16 +306,16 @@ pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
 }
 
 /// Prints `names` in brackets, as Java prints a list. `count` is the length of the whole list, of which `names` may be
-/// only the first page. On a terminal, a long list is truncated, and a notice reports `count`.
+/// only the first page. The interactive shell truncates a long list, and a notice reports `count`.
 fn show_names(cli: &Cli, names: &[String], count: usize) {
-    let visible_len = if cli.is_terminal {
+    let visible_len = if cli.shortens_output {
         names.len().min(SCREEN_NAMES)
     } else {
         names.len()
     };
     cli.print(format_args!("[{}]", names[..visible_len].join(", ")), || json!(names));
-    if cli.is_terminal && visible_len < count {
-        errln!("… {count} in total; pipe the output to a pager or a file to see them all");
+    if cli.shortens_output && visible_len < count {
+        errln!("… {count} in total; run the command outside the shell to see them all");
     }
 }
 
@@ -322,7 +324,13 @@ async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliErro
     let separator = if cli.as_json { "," } else { ", " };
     let mut prefix = "[";
     while !page.names.is_empty() && !stdout::is_pipe_closed() {
-        let format = |name: String| if cli.as_json { json!(name).to_string() } else { name };
+        let format = |name: String| {
+            if cli.as_json {
+                json_line(&json!(name))
+            } else {
+                one_line(&name).into_owned()
+            }
+        };
         let names: Vec<String> = page.names.into_iter().map(format).collect();
         stdout::print_part(format_args!("{prefix}{}", names.join(separator)));
         drop(names);

@@ -337,7 +337,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "tree",
         usage: "[-d depth] [-a] [path]",
-        about: "print a subtree, indented; -a shows more than 100 children per znode on a terminal",
+        about: "print a subtree, indented; -a shows more than 100 children per znode in the shell",
         options: &[with_value("d"), flag("a")],
         arg_count: 0..=1,
     },

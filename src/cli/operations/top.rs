@@ -281,7 +281,7 @@ fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Op
     }
 
     let json = || round_json(&servers, &busiest, paths.unwrap_or_default());
-    cli.print(sections.join("\n\n"), json);
+    cli.print_text(sections.join("\n\n"), json);
 }
 
 fn busiest_table(busiest: &[ClientLoad<'_>]) -> String {

@@ -15,6 +15,7 @@ use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::overlap::relative;
 use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
+use crate::show::one_line;
 use crate::watch_flag::NO_WATCH;
 
 /// The protocol values of the modes of `addWatch`.
@@ -36,7 +37,7 @@ fn name(change: Change) -> &'static str {
 /// Formats a watch event as zkCli prints it between commands.
 pub(crate) fn event_text(cli: &Cli, event: &Event) -> String {
     let kind = name(event.change);
-    let path = cli.strip_chroot(&event.path);
+    let path = one_line(cli.strip_chroot(&event.path));
     format!(
         "\nWATCHER::\n\nWatchedEvent state:SyncConnected type:{kind} path:{path} zxid: {}",
         event.zxid

@@ -1,6 +1,9 @@
 //! Converts records to and from the lines of an exported file, each of which is a JSON object.
+//!
+//! `export` marks its first and its last line, so that a file which lacks its end can be recognized. The marks are keys
+//! of those lines, so that every line still describes one znode.
 
-use std::fmt;
+use std::{fmt, iter};
 
 use proto::record::Acl;
 use serde::de::{Deserializer as _, MapAccess, Visitor};
@@ -9,12 +12,23 @@ use tree::owner::TTL_MAX_MS;
 use tree::path::BrokenRule;
 
 use super::{CopiedZnode, ZnodeKind, ZnodeRecord};
+use crate::reading::METADATA_LEN_MAX;
 use crate::session::data_json;
 use crate::show::{AclError, acl_text, from_base64, parse_acl, parse_acl_entry};
 use crate::walk::owned_acl;
 
 /// The keys of a line in an exported file.
-const KEYS: [&str; 7] = ["path", "data", "base64", "acl", "kind", "ttl_ms", "next_sequence"];
+const KEYS: [&str; 9] = [
+    "path",
+    "data",
+    "base64",
+    "acl",
+    "kind",
+    "ttl_ms",
+    "next_sequence",
+    "first",
+    "last",
+];
 
 /// Why a line of an exported file is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +36,9 @@ pub enum RecordError {
     /// The line is not a JSON object, or has an unknown or repeated key. Holds the parser's message.
     #[error("{0}")]
     Syntax(String),
+    /// The line is too long without its data.
+    #[error("apart from its data, the line is longer than the limit of {} MiB", METADATA_LEN_MAX >> 20)]
+    TooLong,
     /// The path is missing, or is not a string.
     #[error("\"path\" must be present, as a string")]
     MissingPath,
@@ -52,6 +69,9 @@ pub enum RecordError {
     /// The sequence counter is out of range.
     #[error("\"next_sequence\" must be a number from 0 to {max}, found {0}", max = u32::MAX)]
     NextSequence(Value),
+    /// The value of this mark is not a boolean.
+    #[error("{0:?} must be true or false")]
+    Mark(&'static str),
     /// The line has both of these keys, which exclude each other.
     #[error("{0:?} and {1:?} cannot be combined")]
     Conflict(&'static str, &'static str),
@@ -60,18 +80,39 @@ pub enum RecordError {
 /// The keys and values of one line.
 type Fields = Map<String, Value>;
 
-impl CopiedZnode {
-    /// Returns the znode as a line of an exported file.
+/// One line of an exported file.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ExportedLine {
+    pub znode: CopiedZnode,
+    /// Whether an export begins with this line. The file is then complete only with that export's last line.
+    pub is_first: bool,
+    /// Whether an export ends with this line.
+    pub is_last: bool,
+}
+
+impl ExportedLine {
+    /// Returns the line as a JSON object.
     pub fn to_json(&self) -> Value {
-        let mut json = self.record.to_json();
-        if let Some(next) = self.next_sequence {
+        let mut json = self.znode.record.to_json();
+        if let Some(next) = self.znode.next_sequence {
             json["next_sequence"] = json!(next);
+        }
+        if self.is_first {
+            json["first"] = json!(true);
+        }
+        if self.is_last {
+            json["last"] = json!(true);
         }
         json
     }
 
-    /// Parses a line of an exported file, including its sequence counter.
-    pub fn from_json(line: &str) -> Result<CopiedZnode, RecordError> {
+    /// Parses a line.
+    pub fn from_json(line: &str) -> Result<ExportedLine, RecordError> {
+        // A parsed token needs many times the memory of its text, so the limit is checked first.
+        if line.len() > METADATA_LEN_MAX && len_without_data(line) > METADATA_LEN_MAX {
+            return Err(RecordError::TooLong);
+        }
+
         let fields = parse_fields(line).map_err(syntax_error)?;
         let next_sequence = next_sequence_from(&fields)?;
         let record = ZnodeRecord {
@@ -80,10 +121,15 @@ impl CopiedZnode {
             acl: acl_from(&fields)?,
             kind: kind_from(&fields)?,
         };
-        Ok(CopiedZnode {
+        let znode = CopiedZnode {
             record,
             next_sequence,
             children: 0,
+        };
+        Ok(ExportedLine {
+            znode,
+            is_first: mark_from(&fields, "first")?,
+            is_last: mark_from(&fields, "last")?,
         })
     }
 }
@@ -95,9 +141,9 @@ impl ZnodeRecord {
         let acl: Vec<String> = self.acl.iter().map(acl_text).collect();
         let mut json = json!({ "path": self.path, key: data, "acl": acl });
         match self.kind {
-            ZnodeKind::Persistent => {}
-            ZnodeKind::Container => json["kind"] = json!("container"),
-            ZnodeKind::Ttl(ttl_ms) => json["ttl_ms"] = json!(ttl_ms),
+            None | Some(ZnodeKind::Persistent) => {}
+            Some(ZnodeKind::Container) => json["kind"] = json!("container"),
+            Some(ZnodeKind::Ttl(ttl_ms)) => json["ttl_ms"] = json!(ttl_ms),
         }
         json
     }
@@ -107,8 +153,37 @@ impl ZnodeRecord {
     /// # Errors
     /// A key is unknown, repeated or has an invalid value. Ignoring it could leave a znode without its ACL or its data.
     pub fn from_json(line: &str) -> Result<ZnodeRecord, RecordError> {
-        CopiedZnode::from_json(line).map(|znode| znode.record)
+        ExportedLine::from_json(line).map(|line| line.znode.record)
     }
+}
+
+/// Returns the length of a line without the string after the key `data` or `base64`.
+fn len_without_data(line: &str) -> usize {
+    let mut len = line.len();
+    let mut previous = "";
+    for string in strings(line) {
+        if matches!(previous, "data" | "base64") {
+            len -= string.len();
+        }
+        previous = string;
+    }
+    len
+}
+
+/// Returns the text between the quotes of each JSON string in `rest`. The last one may lack its closing quote.
+fn strings(mut rest: &str) -> impl Iterator<Item = &str> {
+    iter::from_fn(move || {
+        let (_, inside) = rest.split_once('"')?;
+        let mut is_escaped = false;
+        let is_closing_quote = |byte| {
+            let is_closing = byte == b'"' && !is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+            is_closing
+        };
+        let len = inside.bytes().position(is_closing_quote).unwrap_or(inside.len());
+        rest = inside.get(len + 1..).unwrap_or_default();
+        Some(&inside[..len])
+    })
 }
 
 fn parse_fields(line: &str) -> serde_json::Result<Fields> {
@@ -130,6 +205,13 @@ fn next_sequence_from(fields: &Fields) -> Result<Option<u32>, RecordError> {
     match value.as_u64().map(u32::try_from) {
         Some(Ok(next)) => Ok(Some(next)),
         _ => Err(RecordError::NextSequence(value.clone())),
+    }
+}
+
+fn mark_from(fields: &Fields, key: &'static str) -> Result<bool, RecordError> {
+    match fields.get(key) {
+        None => Ok(false),
+        Some(value) => value.as_bool().ok_or(RecordError::Mark(key)),
     }
 }
 
@@ -170,23 +252,31 @@ fn acl_from(fields: &Fields) -> Result<Vec<Acl<'static>>, RecordError> {
     let mut acl = Vec::new();
     for item in list {
         let text = item.as_str().ok_or(RecordError::AclList)?;
-        // A comma separates entries, or is part of an id such as `CN=alice,O=Example`.
-        let entries = match parse_acl(text) {
-            Ok(entries) => entries,
-            Err(_) => vec![parse_acl_entry(text)?],
-        };
+        let entry = parse_acl_entry(text)?;
+        let entries = if is_list(&entry) { parse_acl(text)? } else { vec![entry] };
         acl.extend(entries.into_iter().map(owned_acl));
     }
     Ok(acl)
 }
 
-fn kind_from(fields: &Fields) -> Result<ZnodeKind, RecordError> {
+/// Returns whether the id of `entry` is impossible in its scheme, so that its text must be a comma-separated list as in
+/// `setAcl`. Any other text is one entry, because an id such as `bob:r,world:anyone` can look like a list.
+fn is_list(entry: &Acl<'_>) -> bool {
+    let id = entry.id.id.as_deref().unwrap_or_default();
+    match entry.id.scheme.as_deref() {
+        Some("world" | "ip" | "auth") => id.contains(','),
+        Some("digest") => id.contains(',') && id.trim_end_matches(':').matches(':').count() > 1,
+        _ => false,
+    }
+}
+
+fn kind_from(fields: &Fields) -> Result<Option<ZnodeKind>, RecordError> {
     match (fields.get("kind"), fields.get("ttl_ms")) {
-        (None, None) => Ok(ZnodeKind::Persistent),
-        (Some(kind), None) if kind == "container" => Ok(ZnodeKind::Container),
+        (None, None) => Ok(None),
+        (Some(kind), None) if kind == "container" => Ok(Some(ZnodeKind::Container)),
         (Some(kind), None) => Err(RecordError::Kind(kind.clone())),
         (None, Some(ttl)) => match ttl.as_i64() {
-            Some(ttl_ms @ 1..=TTL_MAX_MS) => Ok(ZnodeKind::Ttl(ttl_ms)),
+            Some(ttl_ms @ 1..=TTL_MAX_MS) => Ok(Some(ZnodeKind::Ttl(ttl_ms))),
             _ => Err(RecordError::Ttl(ttl.clone())),
         },
         (Some(_), Some(_)) => Err(RecordError::Conflict("kind", "ttl_ms")),
@@ -225,9 +315,9 @@ impl<'de> Visitor<'de> for KnownKeys {
 /// If a parsed record changes when it is written and parsed again, which is a bug.
 pub fn fuzz_exported(bytes: &[u8]) {
     if let Ok(line) = std::str::from_utf8(bytes)
-        && let Ok(znode) = CopiedZnode::from_json(line)
+        && let Ok(parsed) = ExportedLine::from_json(line)
     {
-        assert_eq!(CopiedZnode::from_json(&znode.to_json().to_string()), Ok(znode));
+        assert_eq!(ExportedLine::from_json(&parsed.to_json().to_string()), Ok(parsed));
     }
 }
 
@@ -246,19 +336,21 @@ mod tests {
                 Acl::open(),
                 Acl::new(perms::READ, "digest", "bob:hash="),
                 Acl::new(perms::READ | perms::WRITE, "x509", "CN=a,O=b"),
+                Acl::new(perms::ALL, "sasl", "bob:r,world:anyone"),
+                Acl::new(perms::ALL, "digest", "bob:r,auth:"),
             ],
-            kind: ZnodeKind::Persistent,
+            kind: None,
         };
         let records = [
             plain.clone(),
             ZnodeRecord {
                 data: None,
-                kind: ZnodeKind::Container,
+                kind: Some(ZnodeKind::Container),
                 ..plain.clone()
             },
             ZnodeRecord {
                 data: Some(vec![0, 255]),
-                kind: ZnodeKind::Ttl(7),
+                kind: Some(ZnodeKind::Ttl(7)),
                 path: String::new(),
                 ..plain
             },
@@ -280,6 +372,14 @@ mod tests {
         ] {
             assert!(ZnodeRecord::from_json(line).is_err(), "{line}");
         }
+    }
+
+    #[test]
+    fn only_the_data_is_exempt_from_the_limit() {
+        let long = r#"\"\\"#.repeat(METADATA_LEN_MAX);
+        let parse = |key: &str| ZnodeRecord::from_json(&format!(r#"{{"path":"/data","{key}":"{long}"}}"#));
+        assert_eq!(parse("data").unwrap().data.unwrap().len(), 2 * METADATA_LEN_MAX);
+        assert_eq!(parse("kind"), Err(RecordError::TooLong));
     }
 
     #[test]

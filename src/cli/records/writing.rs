@@ -1,6 +1,6 @@
 //! Writes records to an ensemble.
 //!
-//! Invariant: a znode that already exists with the same data and ACL is left unchanged, so an interrupted command can
+//! Invariant: a znode that already exists with the same data, ACL and kind is left unchanged, so an interrupted command can
 //! be repeated.
 
 use std::fmt;
@@ -9,15 +9,18 @@ use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
 use client::znodes::{decoded, parent};
+use futures_lite::future;
+use output::errln;
 use proto::record::{Acl, GetAclRequest, GetAclResponse, MultiOp, Request, SetAclRequest};
 use serde_json::{Value, json};
 use tree::acl::perms;
 use tree::code::Code;
 
-use super::{ZnodeRecord, is_staged};
+use super::{ZnodeKind, ZnodeRecord, is_staged};
 use crate::failure::{ATTEMPTS_MAX, CliError};
 use crate::options::ANY_VERSION;
 use crate::show::acl_text;
+use crate::walk::reported_kind;
 use crate::watch_flag::NO_WATCH;
 
 /// Counts of what happened to the records that were written.
@@ -118,6 +121,7 @@ async fn recover(
     mut failure: Failure,
 ) -> Result<WriteOutcome, CliError> {
     let path = format!("{root}{}", record.path);
+    let has_ttl = matches!(record.kind, Some(ZnodeKind::Ttl(_)));
     for attempt in 0..ATTEMPTS_MAX {
         let is_first_attempt = attempt == 0;
         match failure {
@@ -141,6 +145,10 @@ async fn recover(
             // one was sent.
             Failure::Code(code) if code == Code::NoNode.to_i32() && is_first_attempt => {}
             Failure::Code(code) if code == Code::NoNode.to_i32() => return Err(CliError::refused(code, parent(&path))),
+            Failure::Code(code) if code == Code::Unimplemented.to_i32() && has_ttl => {
+                let advice = "The znode has a TTL, so the target's servers need extendedTypesEnabled=true";
+                return Err(CliError::refused(code, &path).followed_by(advice));
+            }
             Failure::Code(code) => return Err(CliError::refused(code, &path)),
             Failure::ConnectionLoss | Failure::SessionLost => {
                 client
@@ -168,11 +176,17 @@ async fn replace(
     force: bool,
 ) -> Result<Option<WriteOutcome>, CliError> {
     let map_error = |error: ClientError| CliError::about(error, path);
-    let Some(node) = client.get(path, NO_WATCH).await.map_err(map_error)? else {
+    let (node, kind) = future::zip(client.get(path, NO_WATCH), existing_kind(client, path)).await;
+    let Some(node) = node.map_err(map_error)? else {
         return Ok(None);
     };
     if node.stat.ephemeral_owner != 0 {
         return Err(format!("{path} already exists as an ephemeral node, which would vanish with its session").into());
+    }
+    if let Some(existing) = kind.map_err(map_error)?
+        && let Some(wanted) = record.kind
+    {
+        check_kind(path, existing, wanted, force)?;
     }
 
     let get_acl = Request::GetAcl(GetAclRequest { path: path.into() });
@@ -205,6 +219,30 @@ async fn replace(
         WriteOutcome::Replaced
     };
     Ok(Some(outcome))
+}
+
+/// Returns the kind of the znode at `path`, if it exists and the server reports it.
+async fn existing_kind(client: &Client, path: &str) -> Result<Option<ZnodeKind>, ClientError> {
+    let mut results = client.stats_and_kinds(&[path.to_owned()]).await;
+    let found = results.pop().expect("each path has a result")?;
+    Ok(found.as_ref().and_then(reported_kind).and_then(ZnodeKind::from_owner))
+}
+
+/// Fails if an existing znode has another kind than its record, because no request can change that. `force` accepts a
+/// persistent znode, which cannot vanish earlier than the original.
+fn check_kind(path: &str, existing: ZnodeKind, wanted: ZnodeKind, force: bool) -> Result<(), CliError> {
+    if existing == wanted {
+        return Ok(());
+    }
+    let conflict = format!("{path} already exists as {existing} instead of {wanted}");
+    match existing {
+        ZnodeKind::Persistent if force => {
+            errln!("warning: {conflict}, and stays one");
+            Ok(())
+        }
+        ZnodeKind::Persistent => Err(format!("{conflict}; delete it first, or accept that with -f").into()),
+        _ => Err(format!("{conflict}, and would vanish with its data; delete it first").into()),
+    }
 }
 
 /// A znode at a record's path, as it was before it is overwritten.

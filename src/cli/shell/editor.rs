@@ -40,8 +40,8 @@ const HISTORY_MAX: usize = 1_000;
 
 /// A message from the editor thread to the shell.
 pub enum EditorEvent {
-    /// The user entered a line.
-    Line(String),
+    /// The user entered these lines. A terminal that marks a paste delivers all of its lines at once.
+    Lines(Vec<String>),
     /// The user discarded the line with Ctrl-C.
     Interrupted,
     /// The input has ended.
@@ -123,8 +123,8 @@ fn edit(
     }
 
     while let Ok(prompt) = prompts.recv() {
-        let line = match editor.readline(&prompt) {
-            Ok(line) => line,
+        let text = match editor.readline(&prompt) {
+            Ok(text) => text,
             Err(ReadlineError::Interrupted) => {
                 // If the shell has exited, no further prompt arrives, and the loop ends.
                 let _ = events.unbounded_send(EditorEvent::Interrupted);
@@ -133,19 +133,25 @@ fn edit(
             Err(ReadlineError::Eof) => break,
             Err(error) => return Err(error),
         };
-        let has_password = line.trim_start().starts_with("addauth");
-        if !line.trim().is_empty() && !has_password {
-            editor.add_history_entry(&line)?;
+        let lines: Vec<String> = text.split(['\r', '\n']).map(str::to_owned).collect();
+        for line in lines.iter().filter(|line| belongs_in_history(line)) {
+            editor.add_history_entry(line)?;
             if let Some(history_path) = &history_path {
                 // Ignore errors, such as a read-only home directory.
                 let _ = editor.append_history(history_path);
             }
         }
-        if events.unbounded_send(EditorEvent::Line(line)).is_err() {
+        if events.unbounded_send(EditorEvent::Lines(lines)).is_err() {
             break;
         }
     }
     Ok(())
+}
+
+/// Returns whether a line is worth keeping, and has no password. That of an `addauth` is just as secret if the command
+/// is quoted, commented out, or pasted after other text.
+fn belongs_in_history(line: &str) -> bool {
+    !line.trim().is_empty() && !line.to_ascii_lowercase().contains("addauth")
 }
 
 /// Creates the line editor, and sends its printer if the terminal supports one.

@@ -42,37 +42,41 @@ pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<Result<ScriptLine, CliE
         .map(|_| receiver)
 }
 
-/// Splits a script into lines. As in zkCli, a carriage return also ends a line.
+/// Splits a script into lines. As in zkCli, a carriage return also ends a line, but only line feeds are counted.
 fn lines(input: impl Read) -> impl Iterator<Item = Result<ScriptLine, CliError>> {
     let mut lines = TextLines::new(input);
-    let read_next = move || match lines.next() {
-        Ok(Some(line)) => Some(split_line(&line, lines.number)),
-        Ok(None) => None,
-        Err(error) => {
-            let message = format!("standard input, {error}\nThis line and the following ones were not run");
-            Some(vec![Err(message.into())])
-        }
-    };
-    iter::from_fn(read_next).flatten()
-}
+    // The text up to the next line feed, and how much of it has been returned.
+    let mut text = String::new();
+    let mut returned_len = 0;
+    iter::from_fn(move || {
+        loop {
+            let rest = text[returned_len..].trim_start_matches('\r');
+            if !rest.is_empty() {
+                let len = rest.find('\r').unwrap_or(rest.len());
+                returned_len = text.len() - rest.len() + len;
+                return Some(Ok(ScriptLine {
+                    number: lines.number,
+                    text: rest[..len].to_owned(),
+                }));
+            }
 
-/// Returns the parts of a line between its carriage returns. They all have the line's number.
-fn split_line(line: &str, number: u64) -> Vec<Result<ScriptLine, CliError>> {
-    line.split(['\r', '\n'])
-        .filter(|part| !part.is_empty())
-        .map(|part| {
-            Ok(ScriptLine {
-                number,
-                text: part.to_owned(),
-            })
-        })
-        .collect()
+            text = match lines.next() {
+                Ok(line) => line?,
+                Err(error) => {
+                    let message = format!("standard input, {error}\nThis line and the following ones were not run");
+                    return Some(Err(message.into()));
+                }
+            };
+            text.truncate(text.trim_end_matches('\n').len());
+            returned_len = 0;
+        }
+    })
 }
 
 /// Fuzzing entry point: splits `bytes` into lines and words, and parses the options of each command.
 pub fn fuzz_script(bytes: &[u8]) {
     for line in lines(bytes).map_while(Result::ok) {
-        expects_value(&words(&line.text));
+        expects_value(&words(&line.text).unwrap_or_default());
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod backup_states;
 mod deletions;
+mod java_settings;
 pub mod late_options;
 
 use std::io::{self, IsTerminal};
@@ -11,15 +12,17 @@ use std::process::ExitCode;
 use backup::browse::{BackupBrowser, SCHEME};
 use clap::Args;
 use cli::session::Cli;
-use cli::shell::{Shell, final_signal};
+use cli::shell::{OnFailure, Shell, final_signal};
 use client::core::SessionConfig;
 use runtime::task_limit::{explain_limit, explain_thread};
 use time_format::duration::{millis, to_millis};
 
-use crate::error::{CommandError, report_exit};
+use crate::error::{CommandError, fail, report_exit};
+use crate::exit::Exit;
 use crate::options::client::ClientArguments;
 use crate::options::credentials::Auth;
 use crate::signals::signals;
+use java_settings::JavaSettings;
 
 /// Read and change znodes, with the commands of ZooKeeper's zkCli and more.
 ///
@@ -27,7 +30,8 @@ use crate::signals::signals;
 /// `ringkeeper cli help` to list the commands.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "As with zkCli, the exit code is 1 if the command fails, and 127 if the command is unknown.
+    after_help = "As with zkCli, the exit code is 1 if the command fails, and 127 if the command is unknown. A \
+script exits with 1 if any of its commands fails.
 
 Examples:
   ringkeeper cli --server one.example:2181
@@ -56,6 +60,10 @@ pub struct Arguments {
     /// End a script at the first command that fails, with its exit code and its line number.
     #[arg(long)]
     stop_on_error: bool,
+    /// Behave like zkCli.sh: a script exits with the code of its last command, and the settings for SASL and TLS in
+    /// CLIENT_JVMFLAGS and JVMFLAGS apply.
+    #[arg(long)]
+    zkcli: bool,
     /// Allow connecting to a read-only server that has lost its quorum.
     #[arg(long, short = 'r')]
     read_only: bool,
@@ -73,13 +81,28 @@ pub struct Arguments {
 struct Invocation {
     client: ClientArguments,
     read_only: bool,
+    /// The file of `-client-configuration`.
+    client_configuration: Option<PathBuf>,
     words: Vec<String>,
+}
+
+impl Arguments {
+    fn on_failure(&self) -> OnFailure {
+        if self.stop_on_error {
+            OnFailure::Stop
+        } else if self.zkcli {
+            OnFailure::Forget
+        } else {
+            OnFailure::Continue
+        }
+    }
 }
 
 /// Parses zkCli's own options, such as `-server`, which existing scripts put before the command.
 fn parse_zkcli_options(arguments: &Arguments) -> Result<Invocation, CommandError> {
     let mut client = arguments.client.clone();
     let mut read_only = arguments.read_only;
+    let mut client_configuration = None;
     let mut words = arguments.words.iter().peekable();
     while let Some(option) = words.next_if(|word| word.starts_with('-')) {
         let mut value = || words.next().ok_or_else(|| format!("{option} needs a value"));
@@ -89,6 +112,7 @@ fn parse_zkcli_options(arguments: &Arguments) -> Result<Invocation, CommandError
                 let timeout = millis(value()?).map_err(|error| format!("-timeout: {error}"))?;
                 client.session_timeout = u32::try_from(to_millis(timeout)).unwrap_or(u32::MAX);
             }
+            "-client-configuration" => client_configuration = Some(PathBuf::from(value()?)),
             "-r" => read_only = true,
             // Accept and ignore this option, because commands always wait for the connection.
             "-waitforconnection" => {}
@@ -99,11 +123,12 @@ fn parse_zkcli_options(arguments: &Arguments) -> Result<Invocation, CommandError
     Ok(Invocation {
         client,
         read_only,
+        client_configuration,
         words: words.cloned().collect(),
     })
 }
 
-/// Runs `ringkeeper cli`, and returns the exit code of its last command.
+/// Runs `ringkeeper cli`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     report_exit(start(arguments))
 }
@@ -112,6 +137,7 @@ fn start(arguments: &Arguments) -> Result<ExitCode, CommandError> {
     let Invocation {
         mut client,
         read_only,
+        client_configuration,
         mut words,
     } = parse_zkcli_options(arguments)?;
     if let Some(backups) = &arguments.backup {
@@ -125,6 +151,16 @@ fn start(arguments: &Arguments) -> Result<ExitCode, CommandError> {
         });
         let open = |moment| browser.open(backups, moment).map_err(CommandError::other);
         (client.server, words) = backup_states::resolve(&words, open)?;
+    } else {
+        let flags = if arguments.zkcli {
+            java_settings::jvm_flags()
+        } else {
+            String::new()
+        };
+        let settings = JavaSettings::read(&flags, client_configuration.as_deref());
+        if let Err(error) = settings.and_then(|settings| settings.apply(&mut client)) {
+            return Ok(fail(Exit::Configuration, error));
+        }
     }
 
     let session_config = SessionConfig {
@@ -133,11 +169,11 @@ fn start(arguments: &Arguments) -> Result<ExitCode, CommandError> {
         ..client.session_config()
     };
     let cli = Cli::new(client.server.clone(), session_config, arguments.json);
-    run_shell(cli, &words, arguments.stop_on_error)
+    run_shell(cli, &words, arguments.on_failure())
 }
 
 /// Runs the command `words`. If there is none, reads commands from the terminal or from a script on stdin.
-fn run_shell(cli: Cli, words: &[String], stop_on_error: bool) -> Result<ExitCode, CommandError> {
+fn run_shell(cli: Cli, words: &[String], on_failure: OnFailure) -> Result<ExitCode, CommandError> {
     let sessions = cli.sessions.clone();
     let is_interactive = words.is_empty() && io::stdin().is_terminal();
     let signals = if is_interactive {
@@ -146,7 +182,7 @@ fn run_shell(cli: Cli, words: &[String], stop_on_error: bool) -> Result<ExitCode
         final_signal().map_err(explain_thread)
     };
     let signals = signals.map_err(|error| format!("cannot set up signal handling: {error}"))?;
-    let mut shell = Shell::new(cli, signals).stop_on_error(stop_on_error);
+    let mut shell = Shell::new(cli, on_failure, signals);
 
     let outcome = sessions.run(async {
         if !words.is_empty() {

@@ -3,9 +3,13 @@
 mod arguments;
 mod control;
 mod copies;
+mod exports;
+mod java_settings;
 mod keeper;
+mod kinds;
 mod protected;
 mod scripts;
+mod terminal;
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -33,6 +37,8 @@ fn cli(server: &Server) -> Command {
     let mut command = Command::new(binary());
     command
         .args(["cli", "-server", &server.connect_string()])
+        .env_remove("CLIENT_JVMFLAGS")
+        .env_remove("JVMFLAGS")
         .stdin(Stdio::null());
     command
 }
@@ -77,7 +83,7 @@ fn without_zkcli_banner(golden: &str) -> String {
 fn a_script_for_zkcli_runs_unchanged() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
     let script = File::open(zkcli::testdata("zkcli.txt")).expect("it is in the repository");
-    let finished = run_with_stdin(&mut cli(&server), script, LIMIT).expect_success("the script");
+    let finished = run_with_stdin(cli(&server).arg("--zkcli"), script, LIMIT).expect_success("the script");
 
     for (name, printed) in [("zkcli.out.txt", &finished.stdout), ("zkcli.err.txt", &finished.stderr)] {
         let golden = fs::read_to_string(zkcli::testdata(name)).expect("it is in the repository");
@@ -96,6 +102,7 @@ fn exit_codes_and_json_output_suit_scripts() {
     let code = |words: &[&str]| run_cli(&server, words).status.code();
     assert_eq!(code(&["create", "/a", "one two"]), Some(0));
     assert_eq!(code(&["get", "/none"]), Some(exit_code::FAILURE));
+    assert_eq!(code(&["quit"]), Some(0));
     assert_eq!(code(&["nonsense"]), Some(exit_code::NOT_FOUND));
     assert_eq!(stdout_of(&server, &["get", "/a"]), "one two");
 
@@ -233,6 +240,7 @@ impl InteractiveCli {
             .env("NO_COLOR", "1")
             .env("TERM", "xterm")
             .env("HOME", server.directory())
+            .env_remove("XDG_STATE_HOME")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
 

@@ -344,7 +344,8 @@ fn import_reads_a_byte_order_mark_a_comma_in_an_id_and_a_file_without_its_top_no
     let mut piped = Command::new(binary());
     piped.args(["cli", "--server", &here, "import", "-", "/top"]);
     run_with_stdin(&mut piped, fs::File::open(&file).expect("the file was written"), LIMIT).expect_success("import");
-    assert_eq!(cli(&here, &["export", "/top"]).stdout.lines().nth(1), Some(line));
+    let exported = cli(&here, &["export", "/top"]).stdout.replace(r#""last":true,"#, "");
+    assert_eq!(exported.lines().nth(1), Some(line));
 }
 
 /// The input arrives later than the five seconds after which a command gives up on a server.
@@ -377,7 +378,7 @@ fn the_root_is_compared_and_overwritten_like_any_other_node() {
     let refused = cli(&here, &["cp", "-r", "/", &there]);
     assert_refused(&refused, "/ already exists with different data");
     cli(&here, &["cp", "-rf", "/", &there]).expect_success("cp");
-    let exported = cli(&there, &["export", "/"]).stdout;
+    let exported = cli(&there, &["export", "/"]).stdout.replace(r#""first":true,"#, "");
     assert!(exported.starts_with(line), "{exported}");
     assert_contains(&exported, r#""path":"/a""#);
 }

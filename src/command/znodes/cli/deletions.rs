@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use backup::deletions::{Cause, Deletion, SearchedTimeline, search};
 use backup::point_in_time::format_time_exact;
+use cli::show::one_line;
 use output::{errln, outln};
 use serde_json::json;
 
@@ -125,7 +126,7 @@ fn print_text(deletion: &Deletion) {
         cause_name(deletion.cause),
         &deletion.nodes.to_string(),
         &format!("@{}", deletion.before),
-        &deletion.path,
+        &one_line(&deletion.path),
     ]);
 }
 

@@ -255,9 +255,8 @@ fn no_stored_escape_sequence_reaches_a_terminal() {
             program.display(),
             script.display()
         );
-        let screen = run(needs::program("script").args(["-qec", &line, "/dev/null"]), LIMIT)
-            .expect_success("cli")
-            .stdout;
+        let screen = run(needs::program("script").args(["-qec", &line, "/dev/null"]), LIMIT).stdout;
+        assert_contains(&screen, "commands failed, the first at line 9");
 
         // The text must still be printed, with its control characters escaped. At least seven of the commands print it.
         assert!(screen.matches("0;title").count() >= 7, "{screen:?}");

@@ -9,6 +9,7 @@ use support::command::Finished;
 use support::server::{Server, Settings};
 use support::wait::until;
 
+use super::exports::without_marks;
 use super::scripts::{spawn, terminate};
 use super::{cli, run_cli, run_with_input, stdout_of};
 use crate::clients::watch_flag::NO_WATCH;
@@ -90,7 +91,7 @@ fn assert_rejected_top_node_changes_nothing(server: &Server, lines: &str) {
 
     import(server, &["/open", "-f"], lines).expect_success("import -f");
     let output = stdout_of(server, &["export", "/open", "--auth", BOB]);
-    assert_eq!(output, lines.trim_end());
+    assert_eq!(without_marks(&output), lines.trim_end());
 }
 
 /// Starts an import that takes minutes to advance a counter, and waits until its top node exists.
@@ -148,8 +149,9 @@ fn the_password_of_a_copy_is_in_no_identity_and_no_final_acl() {
         "import {0} /none\naddauth digest bob:pw\nimport {0} /a\ncreate /b x auth::cdrwa\nwhoami\n",
         file.display()
     );
-    let finished = run_with_input(&server, &[], script.as_bytes()).expect_success("the script");
-    assert_contains(&finished.stderr, "Acl is not valid : /none");
+    let finished = run_with_input(&server, &[], script.as_bytes());
+    assert_refused(&finished, "Acl is not valid : /none");
+    assert_contains(&finished.stderr, "1 of the script's commands failed");
     assert_lacks(&finished.stdout, "ringkeeper-copy");
 
     for path in ["/a", "/a/k", "/b"] {
@@ -184,5 +186,6 @@ fn a_copy_uses_its_own_permissions_if_digests_are_disabled() {
     let server = start(Settings::new().property("zookeeper.DigestAuthenticationProvider.enabled", false));
     let lines = secrets("ip:127.0.0.1:cdrwa");
     import(&server, &["/a"], &lines).expect_success("import");
-    assert_eq!(stdout_of(&server, &["export", "/a"]), lines.trim_end());
+    let output = stdout_of(&server, &["export", "/a"]);
+    assert_eq!(without_marks(&output), lines.trim_end());
 }

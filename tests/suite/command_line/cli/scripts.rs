@@ -13,7 +13,8 @@ use support::wire::create_mode::PERSISTENT;
 
 use super::{LIMIT, cli, run_cli, run_with_input, stdout_of};
 use crate::clients::watch_flag::NO_WATCH;
-use crate::command_line::assertions::{assert_exit, assert_lacks, assert_refused};
+use crate::command_line::assertions::{assert_exit, assert_failed, assert_lacks, assert_refused};
+use crate::command_line::commands::binary;
 use crate::command_line::exit_code;
 use crate::start;
 
@@ -65,7 +66,60 @@ fn stop_on_error_ends_a_script_at_its_first_failure() {
     let finished = run_with_input(&server, &["--stop-on-error"], text);
     assert_exit(&finished, exit_code::NOT_FOUND, "stopped at line 4");
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[one, zookeeper]");
-    run_with_input(&server, &[], text).expect_success("by default, only the last command counts");
+}
+
+/// Regression: a script exited with the code of its last command.
+#[test]
+fn a_script_with_a_failed_command_continues_and_exits_with_1() {
+    let server = start(Settings::new());
+    let text = b"version\nget /none\nunknown\ncreate /two\nquit\n";
+    let finished = run_with_input(&server, &[], text);
+    assert_refused(&finished, "2 of the script's commands failed, the first at line 2");
+    assert_eq!(stdout_of(&server, &["ls", "/"]), "[two, zookeeper]");
+
+    run_with_input(&server, &["--zkcli"], b"get /none\nget /two\n").expect_success("zkCli's exit code");
+    let last_fails = run_with_input(&server, &["--zkcli"], b"get /two\nunknown\n");
+    assert_eq!(last_fails.status.code(), Some(exit_code::NOT_FOUND));
+}
+
+/// Regression: each token needed tens of bytes, so such a line aborted the process.
+#[test]
+fn a_long_line_of_tiny_tokens_is_refused_within_2_gb_of_address_space() {
+    const IMPORT: &str = "import - /a";
+    const TOO_LONG: &str = "is longer than the limit of 1 MiB";
+    let server = start(Settings::new());
+    let input = server.directory().join("input");
+
+    // Each case has the arguments, the line's start, its repeated token, the line's length in MB, and the error.
+    let cases = [
+        ("", "rm ", "a ", 90, "more than the limit of 100000 words"),
+        ("", "get /a -", "s", 2, "more than the limit of 1000 options"),
+        ("", "create /a x ", "a::,", 2, TOO_LONG),
+        ("", "grep ", "a|", 2, TOO_LONG),
+        ("--stop-on-error", "", "a\r", 90, "The script stopped at line 1"),
+        (IMPORT, r#"{"path":"","data":["#, "0,", 90, TOO_LONG),
+        (IMPORT, r#"{"path":"","acl":[""#, "ip::,", 2, TOO_LONG),
+    ];
+    for (arguments, line_start, token, len_mb, reason) in cases {
+        let line = [line_start, &token.repeat(len_mb * 1_000_000 / token.len())].concat();
+        fs::write(&input, line).expect("the test owns the directory");
+
+        let script = format!(r#"ulimit -v 2000000 && exec "$0" cli --server "$1" {arguments}"#);
+        let mut command = Command::new("sh");
+        command.args(["-c", &script]).arg(binary()).arg(server.connect_string());
+        let input = File::open(&input).expect("the file was written");
+        let finished = run_with_stdin(&mut command, input, LIMIT);
+        assert_failed(&finished, reason);
+    }
+}
+
+#[test]
+fn the_data_in_a_script_may_exceed_the_limit_of_its_other_words() {
+    let server = start(Settings::new().property("jute.maxbuffer", 4 << 20));
+    let data = "x ".repeat(1 << 20);
+    let script = format!("create /a '{data}' world:anyone:cdrwa\nset /a '{data}'\nget -n /a\n");
+    let finished = run_with_input(&server, &[], script.as_bytes()).expect_success("the script");
+    assert_eq!(finished.stdout.len(), data.len());
 }
 
 #[test]
