@@ -19,11 +19,20 @@ set -f
 # ZooKeeper's scripts have another name for this directory. The image sets both variables, so use the one that was changed.
 [ "$ZOO_CONF_DIR" != /conf ] || ZOO_CONF_DIR=${ZOOCFGDIR:-/conf}
 
+case ${0##*/} in zkServer.sh | zkCli.sh) exec "$(readlink -f "$0")" "${0##*/}" "$@" ;; esac
+
+# Both scripts take that directory as their first option.
+case "${1:-} ${2:-} ${3:+DIR}" in 'zkServer.sh --config DIR' | 'zkCli.sh --config DIR')
+    export ZOO_CONF_DIR="$3" ZOOCFGDIR="$3"
+    script=$1
+    shift 3
+    set -- "$script" "$@"
+    ;;
+esac
+
 configuration=$ZOO_CONF_DIR/${ZOOCFG:-zoo.cfg}
 # zoo.cfg is generated here, at every start, if the configuration directory cannot be written.
 fallback=$ZOO_DATA_DIR/generated-conf/zoo.cfg
-
-case ${0##*/} in zkServer.sh | zkCli.sh) exec "$(readlink -f "$0")" "${0##*/}" "$@" ;; esac
 
 # zkServer.sh takes an optional configuration file after its command. A name without a slash is in the configuration directory.
 if [ "${1:-}" = zkServer.sh ] && [ $# -gt 2 ]; then
@@ -107,10 +116,15 @@ check_env_file() {
         fail "$1 has a no-break space, which does not separate options; replace it with an ordinary space"
     fi
     # Matches one shell word, and then an option. \x27 is the single quote, and \x60 the backtick.
-    if LC_ALL=C grep -qaP '^\s*(export\s+)?(SERVER_)?JVMFLAGS\+?=([^\s"\x27\\(\x60;{]|\{\w+\}|"[^"\\(\x60]*"|\x27[^\x27]*\x27)*\s+-' "$1"; then
+    if LC_ALL=C grep -qaP '^\s*(export\s+)?(SERVER_|CLIENT_)?JVMFLAGS\+?=([^\s"\x27\\(\x60;{]|\{\w+\}|"[^"\\(\x60]*"|\x27[^\x27]*\x27)*\s+-' "$1"; then
         fail "$1 sets several options without quotes, so bash would drop them; put the value in quotes"
     fi
     bash -O extglob -n "$1" || fail "$1 is not a valid bash script; correct the line above"
+}
+
+# Without this check, the files in the directory would seem to be missing, and their settings would be dropped.
+check_conf_dir() {
+    [ ! -d "$ZOO_CONF_DIR" ] || [ -x "$ZOO_CONF_DIR" ] || fail "cannot read $ZOO_CONF_DIR; make it accessible for user $(id -u)"
 }
 
 # Restarts this script with the variables of zookeeper-env.sh and java.env. As in the official image, bash runs them, and they cannot
@@ -130,7 +144,7 @@ read_env_files() {
         include "$ZOOCFGDIR/java.env"
         unset "${!ZOO_@}"
         eval "$entry_variables"
-        export JVMFLAGS SERVER_JVMFLAGS ZOOCFG
+        export JVMFLAGS SERVER_JVMFLAGS CLIENT_JVMFLAGS ZOOCFG
         exec "$0" "$@"' "$(readlink -f "$0")" "$@"
 }
 
@@ -223,11 +237,26 @@ query_state() {
     fi
 }
 
+# Prints ZooKeeper's line about a client port. The arguments are the port, the name of its address setting, and whether it has TLS.
+print_client_port() {
+    bound=$(setting "$2")
+    case $bound in '' | all) bound=localhost ;; esac
+    echo "Client port found: $1. Client address: $bound. Client SSL: $3."
+}
+
 # `zkServer.sh status`. Health checks rely on the exit code, or search the output for "Mode: " or "Error".
 print_status() {
     read_settings
     printf 'Using config: %s\n' "$configuration" >&2
-    [ -z "$server" ] || echo "Client port found: ${server##*:}. Client address: ${server%:*}. Client SSL: false."
+    # Otherwise the server on the default port would answer for a misspelled file.
+    if [ ! -f "$configuration" ] && ! lacks_configuration; then
+        echo "Unable to find either secure or unsecure client port in any configs. Terminating."
+        exit 1
+    elif [ -n "$server" ]; then
+        print_client_port "${server##*:}" clientPortAddress false
+    else
+        print_client_port "$(setting secureClientPort)" secureClientPortAddress true
+    fi
     mode=$(query_state | sed -En 's/.*"(mode|server_state)" *: *"([a-z-]+)".*/\2/p' | head -n 1)
     if [ -z "$mode" ]; then
         echo "Error contacting service. It is probably not running."
@@ -235,6 +264,20 @@ print_status() {
     fi
     echo "Mode: $mode"
     exit 0
+}
+
+# `zkServer.sh version`. Like `srvr`, it starts with the ZooKeeper release that we are compatible with.
+print_version() {
+    version=$(ringkeeper --version)
+    echo "Apache ZooKeeper, version 3.9.5-ringkeeper-${version#* }"
+    exit 0
+}
+
+# `zkCli.sh`. Another process reads the environment files, because that may switch users, and the client needs the caller's files.
+run_client() {
+    JVMFLAGS=$("$0" client-flags </dev/null)
+    export JVMFLAGS CLIENT_JVMFLAGS=
+    exec ringkeeper cli --zkcli "$@"
 }
 
 # Prints the configuration file among the arguments of `ringkeeper server`, if there is one.
@@ -276,7 +319,7 @@ is_program() {
 is_for_ringkeeper() {
     case $1 in
     -*) return 0 ;;
-    '' | */* | healthcheck | zkServer.sh | zkCli.sh) return 1 ;;
+    '' | */* | healthcheck | client-flags | zkServer.sh | zkCli.sh) return 1 ;;
     esac
     # Without the subshell, the redirection would also hide this shell's message if it cannot fork.
     ! is_program "$1" && (exec ringkeeper help "$1" >/dev/null 2>&1)
@@ -312,20 +355,25 @@ case "${1:-} ${2:-}" in
     [ -n "${RINGKEEPER_CONNECT:-}" ] || read_env_files "$@"
     if [ "$1" = healthcheck ]; then healthcheck "${2:-ready}"; else print_status; fi
     ;;
-'zkServer.sh version') exec ringkeeper version ;;
-'zkServer.sh '*) echo "Usage: zkServer.sh {start-foreground|status|version} [zoo.cfg]" >&2 && exit 2 ;;
+'zkServer.sh version') print_version ;;
+'zkServer.sh '*) echo "Usage: zkServer.sh [--config <conf-dir>] {start-foreground|status|version} [zoo.cfg]" >&2 && exit 2 ;;
 'ringkeeper import')
     action=import
     case " $* " in *" $configuration "*) ;; *) has_only_options "$@" || exec "$@" ;; esac
     ;;
-'zkCli.sh '*) shift && exec ringkeeper cli "$@" ;;
+'zkCli.sh '*) shift && run_client "$@" ;;
+'client-flags ')
+    check_conf_dir
+    read_env_files "$@"
+    printf '%s %s' "${CLIENT_JVMFLAGS:-}" "${JVMFLAGS:-}"
+    exit 0
+    ;;
 *) exec "$@" ;;
 esac
 
 [ "$(id -u)" != 0 ] || prepare_directories
 drop_privileges "$@"
-# Otherwise the files in it would seem to be missing, and the server would start without their settings.
-[ ! -d "$ZOO_CONF_DIR" ] || [ -x "$ZOO_CONF_DIR" ] || fail "cannot read $ZOO_CONF_DIR; make it accessible for user $(id -u)"
+check_conf_dir
 read_env_files "$@"
 if [ "$action" = import ] && has_only_options "$@"; then
     set -- "$@" "$ZOO_DATA_DIR" "$configuration"
