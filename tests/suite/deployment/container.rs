@@ -8,6 +8,7 @@ mod files;
 mod fixture;
 mod image;
 mod limits;
+mod scripts;
 
 use std::fs;
 use std::net::TcpStream;
@@ -205,7 +206,7 @@ fn other_commands_are_just_run() {
     assert_eq!(container.run_with_stub(&[], &["echo", "a  b"]).stdout, "a  b\n");
     assert_eq!(
         container.run_with_stub(&[], &["zkCli.sh", "-server", "a"]).stdout,
-        "root\ncli -server a\n"
+        "root\ncli --zkcli -server a\n"
     );
     assert!(!container.path("conf").exists());
 }
@@ -282,7 +283,7 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
     let exec = |name: &str, words: &[&str]| run(&mut container.exec(&container.path(name), &[], words), LIMIT);
     let list = |path| exec("bin/zkCli.sh", &["-server", &address.to_string(), "ls", path]);
     let found = format!(
-        "Client port found: {}. Client address: 127.0.0.1. Client SSL: false.\n",
+        "Client port found: {}. Client address: localhost. Client SSL: false.\n",
         address.port()
     );
 
@@ -550,7 +551,11 @@ fn the_health_check_follows_a_tls_only_server() {
         let live = run(&mut container.command(&variables, &["healthcheck", "live"]), LIMIT).expect_success("the check");
         assert_eq!(live.stdout.contains("/live: 200"), has_admin_port);
         let status = run(&mut container.command(&variables, &["zkServer.sh", "status"]), LIMIT);
-        assert_eq!(status.stdout == "Mode: standalone\n", has_admin_port, "{status:?}");
+        assert_eq!(
+            status.stdout.ends_with("Client SSL: true.\nMode: standalone\n"),
+            has_admin_port,
+            "{status:?}"
+        );
 
         drop(running);
         until("it is unhealthy", || !check().status.success());
