@@ -1,7 +1,8 @@
 //! Estimates the busiest clients and paths from a sample of requests, for the web page.
 //!
-//! One request in [`SAMPLE_INTERVAL`] is chosen at random. Its path, parent path and session are each counted in a
-//! [`TopSketch`]. The page collects the sketches and sums them over a minute.
+//! One request in [`SAMPLE_INTERVAL`] is chosen at random, and waits in its connection's [`PendingSamples`] for its
+//! reply. Its path, the subtrees that contain it, and its session are then each counted in a [`TopSketch`]. The page
+//! collects the sketches and sums them over a minute.
 //!
 //! When there are many samples, further ones are taken less often, and each counts several times. A busy frontend, or
 //! one whose samples are not collected, then spends little time on them.
@@ -9,12 +10,12 @@
 //! Invariant (Space-Saving algorithm): a key with more than 1/`ENTRIES_MAX` of the sampled load is in the sketch.
 //! Other keys may be there with an overestimated weight.
 //!
-//! Most requests cost only a counter decrement. A sampled one costs a scan of a few thousand bytes, and rarely an
-//! allocation. If a request waits for a commit or for an earlier request, only its own bytes are counted, not those of
-//! its reply.
+//! Most requests cost only a counter decrement. A sampled one costs a few allocations, and a scan of a few thousand
+//! bytes for each component of its path.
 
 use std::borrow::Borrow;
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::mem;
 use std::net::SocketAddr;
 
@@ -30,6 +31,10 @@ const DOUBLINGS_MAX: u32 = 4;
 const ENTRIES_MAX: usize = 64;
 /// Maximum stored path length in bytes. Longer paths are truncated.
 const PATH_LEN_MAX: usize = 200;
+/// The number of levels of the tree, from the root down, whose subtrees are counted.
+pub const SUBTREE_LEVELS: usize = 16;
+/// Maximum number of samples that wait for their replies on one connection. A full pipeline has about half as many.
+const PENDING_MAX: usize = 512;
 /// This many bytes have the same weight as one request.
 pub const BYTES_PER_REQUEST: u64 = 1024;
 /// Digits at the end of a sequential node's name.
@@ -74,8 +79,8 @@ impl<K> Default for TopSketch<K> {
 }
 
 impl<K> TopSketch<K> {
-    /// Counts a request of `len` bytes `times` times, and returns the index of its entry.
-    fn record<Q>(&mut self, key: &Q, len: u64, times: u64) -> usize
+    /// Counts a request of `len` bytes `times` times.
+    fn record<Q>(&mut self, key: &Q, len: u64, times: u64)
     where
         K: Borrow<Q>,
         Q: ToOwned<Owned = K> + PartialEq + ?Sized,
@@ -86,7 +91,6 @@ impl<K> TopSketch<K> {
         };
         self.0[index].requests += times;
         self.0[index].bytes += len * times;
-        index
     }
 
     /// Adds an entry for `key`, and returns its index. In a full sketch, it replaces the lightest entry.
@@ -131,8 +135,9 @@ impl<K: PartialEq> TopSketch<K> {
 pub struct TopSamples {
     /// By path, without the sequence number of sequential nodes.
     pub paths: TopSketch<Vec<u8>>,
-    /// By parent path, because thousands of quiet nodes may be busy together. Children of the root are excluded.
-    pub parents: TopSketch<Vec<u8>>,
+    /// By subtree, because thousands of quiet nodes may be busy together. The keys are those of [`subtrees`]. Each
+    /// level has its own sketch, so that many small subtrees do not displace the large one that contains them.
+    pub subtrees: Vec<TopSketch<Vec<u8>>>,
     /// By session.
     pub clients: TopSketch<SampledClient>,
 }
@@ -150,17 +155,72 @@ impl TopSamples {
     /// Merges another frontend's samples, keeping the busiest entries.
     pub fn merge(&mut self, other: TopSamples) {
         self.paths.merge(other.paths);
-        self.parents.merge(other.parents);
+        for (level, sketch) in other.subtrees.into_iter().enumerate() {
+            self.subtrees_at(level).merge(sketch);
+        }
         self.clients.merge(other.clients);
+    }
+
+    /// Counts a sample whose reply has `reply_len` bytes.
+    fn add(&mut self, client: SampledClient, sample: &Sample, reply_len: usize) {
+        let len = (sample.len + reply_len) as u64;
+        let times = u64::from(sample.stride);
+        self.clients.record(&client, len, times);
+
+        let Some(path) = sample.path.as_deref() else { return };
+        self.paths.record(path, len, times);
+        for (level, subtree) in subtrees(path).enumerate() {
+            self.subtrees_at(level).record(subtree, len, times);
+        }
+    }
+
+    fn subtrees_at(&mut self, level: usize) -> &mut TopSketch<Vec<u8>> {
+        if self.subtrees.len() <= level {
+            self.subtrees.resize_with(level + 1, TopSketch::default);
+        }
+        &mut self.subtrees[level]
     }
 }
 
-/// The indexes of one request's entries in the sketches.
-#[derive(Clone, Copy, Debug)]
-struct EntryIndexes {
-    client: usize,
-    path: Option<usize>,
-    parent: Option<usize>,
+/// A sampled request.
+#[derive(Debug)]
+pub struct Sample {
+    xid: i32,
+    /// The path as it is counted, or `None` if the request has none.
+    path: Option<Box<[u8]>>,
+    /// The length of the request, in bytes.
+    len: usize,
+    /// How many times the sample counts.
+    stride: u32,
+}
+
+/// The sampled requests of one connection that have no reply yet, oldest first.
+#[derive(Debug, Default)]
+pub struct PendingSamples(VecDeque<Sample>);
+
+impl PendingSamples {
+    /// Adds a sample. At `PENDING_MAX`, the oldest one is dropped.
+    pub fn push(&mut self, sample: Sample) {
+        if self.0.len() == PENDING_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(sample);
+    }
+
+    /// Removes the sample of the request `xid`, if that request was sampled.
+    #[inline]
+    pub fn take(&mut self, xid: i32) -> Option<Sample> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let index = self.0.iter().position(|sample| sample.xid == xid)?;
+        let sample = self.0.remove(index);
+        if self.0.is_empty() {
+            // An idle connection keeps no memory for samples.
+            self.0 = VecDeque::new();
+        }
+        sample
+    }
 }
 
 /// The request sampler of one frontend.
@@ -174,8 +234,6 @@ pub struct RequestSampler {
     /// The interval that ends with the current sample, as a multiple of [`SAMPLE_INTERVAL`]. It counts that many times.
     stride: u32,
     random: u32,
-    /// The entries of the sampled request that is currently being answered.
-    answering: Option<EntryIndexes>,
 }
 
 impl Default for RequestSampler {
@@ -187,7 +245,6 @@ impl Default for RequestSampler {
             stride: 1,
             // The state of xorshift must not be 0.
             random: random::bits() as u32 | 1,
-            answering: None,
         }
     }
 }
@@ -221,52 +278,26 @@ impl RequestSampler {
         self.until_next_sample = 1 + self.random % (2 * SAMPLE_INTERVAL * self.next_stride() - 1);
     }
 
-    /// Records a sampled request of `len` bytes. `path` is `None` if it has no path, and the first path if it has
-    /// several.
-    pub fn record(&mut self, client: SampledClient, path: Option<&[u8]>, len: usize) {
-        let len = len as u64;
-        let times = u64::from(self.stride);
-        let mut indexes = EntryIndexes {
-            client: self.samples.clients.record(&client, len, times),
-            path: None,
-            parent: None,
-        };
-        if let Some(path) = path
-            && path.starts_with(b"/")
-        {
-            let path = strip_sequence(&path[..path.len().min(PATH_LEN_MAX)]);
-            if let Some(parent) = parent(path) {
-                indexes.parent = Some(self.samples.parents.record(parent, len, times));
-            }
-            indexes.path = Some(self.samples.paths.record(path, len, times));
-        }
-        self.answering = Some(indexes);
-    }
-
-    /// Adds a reply's bytes, if it belongs to the sampled request.
-    #[inline]
-    pub fn answered(&mut self, len: usize) {
-        let Some(EntryIndexes { client, path, parent }) = self.answering.take() else {
-            return;
-        };
-        let len = len as u64 * u64::from(self.stride);
-        self.samples.clients.0[client].bytes += len;
-        if let Some(index) = path {
-            self.samples.paths.0[index].bytes += len;
-        }
-        if let Some(index) = parent {
-            self.samples.parents.0[index].bytes += len;
+    /// Returns the sample of the request that is due, which has `len` bytes. `path` is `None` if it has no path, and
+    /// the first path if it has several.
+    pub fn sample(&self, xid: i32, path: Option<&[u8]>, len: usize) -> Sample {
+        let path = path.filter(|path| path.starts_with(b"/"));
+        let path = path.map(|path| strip_sequence(&path[..path.len().min(PATH_LEN_MAX)]));
+        Sample {
+            xid,
+            path: path.map(Box::from),
+            len,
+            stride: self.stride,
         }
     }
 
-    /// Ends the current request, so that later replies are not attributed to it.
-    pub fn end_request(&mut self) {
-        self.answering = None;
+    /// Counts a sample of `client`, together with its reply of `reply_len` bytes.
+    pub fn record(&mut self, client: SampledClient, sample: &Sample, reply_len: usize) {
+        self.samples.add(client, sample, reply_len);
     }
 
     /// Returns and clears the samples.
     pub fn take(&mut self) -> TopSamples {
-        self.answering = None;
         let is_interval_stretched = self.next_stride() > 1;
         self.sample_count = 0;
         // An ordinary interval continues. On a quiet server, restarting it at each collection would lose samples.
@@ -285,10 +316,11 @@ fn strip_sequence(path: &[u8]) -> &[u8] {
     }
 }
 
-/// Returns the parent path, unless the parent is the root.
-pub fn parent(path: &[u8]) -> Option<&[u8]> {
-    let end = path.iter().rposition(|byte| *byte == b'/')?;
-    (end > 0).then(|| &path[..end])
+/// Returns the subtrees that contain `path`, from the root down, for at most [`SUBTREE_LEVELS`] levels. A subtree is
+/// named by the prefix of its nodes' paths: `/a/b` is in `/` and in `/a/`.
+pub fn subtrees(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let slashes = (0..path.len()).filter(move |index| path[*index] == b'/');
+    slashes.map(move |index| &path[..=index]).take(SUBTREE_LEVELS)
 }
 
 #[cfg(test)]
@@ -328,10 +360,9 @@ mod tests {
 
         for _ in 0..160_000 {
             if sampler.is_due() {
-                sampler.record(client, Some(b"/a/lock-0000000123"), 100);
+                let sample = sampler.sample(1, Some(b"/a/lock-0000000123"), 100);
+                sampler.record(client, &sample, 900);
             }
-            sampler.answered(900);
-            sampler.end_request();
         }
 
         assert_eq!(sampler.stride, 1 << DOUBLINGS_MAX);
@@ -365,6 +396,26 @@ mod tests {
         }
 
         assert!((9_000..11_000).contains(&sample_count), "{sample_count}");
+    }
+
+    #[test]
+    fn a_reply_finds_its_own_sample_among_a_bounded_number() {
+        let sampler = RequestSampler::default();
+        let mut pending = PendingSamples::default();
+        for xid in 0..=PENDING_MAX {
+            pending.push(sampler.sample(xid as i32, None, xid));
+        }
+
+        assert!(pending.take(0).is_none());
+        assert_eq!(pending.take(7).map(|sample| sample.len), Some(7));
+        assert!(pending.take(7).is_none());
+    }
+
+    #[test]
+    fn a_path_is_in_a_bounded_number_of_subtrees() {
+        let found: Vec<&[u8]> = subtrees(b"/a/b/c").collect();
+        assert_eq!(found, ["/", "/a/", "/a/b/"].map(str::as_bytes));
+        assert_eq!(subtrees("/a".repeat(100).as_bytes()).count(), SUBTREE_LEVELS);
     }
 
     #[test]

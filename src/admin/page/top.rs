@@ -10,14 +10,17 @@ use std::time::{Duration, Instant};
 
 use ids::SessionId;
 use serde_json::{Value, json};
-use status::top::{BYTES_PER_REQUEST, SAMPLE_INTERVAL, TopSamples, TopSketch, parent};
+use status::top::{BYTES_PER_REQUEST, SAMPLE_INTERVAL, TopSamples, TopSketch, subtrees};
 
 /// The period over which samples are summed.
 const WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of rows per list.
 const ROWS_MAX: usize = 12;
-/// A path is listed only if its load is at least the total load divided by this number.
-const SHARE_MIN_DIVISOR: u64 = 50;
+/// A path is listed only if its load is at least the total load divided by one of these numbers. The first one with
+/// which all paths fit into the list applies, so that a wide load is summed instead of being cut off.
+const SHARE_MIN_DIVISORS: [u64; 3] = [50, 25, ROWS_MAX as u64];
+/// The subtree that contains every path.
+const WHOLE_TREE: &[u8] = b"/";
 
 /// The samples of all frontends, one entry per poll.
 #[derive(Default)]
@@ -40,6 +43,12 @@ impl Load {
     fn add(&mut self, requests: u64, bytes: u64) {
         self.requests += requests;
         self.bytes += bytes;
+    }
+
+    /// Subtracts a part of this load. Both are estimates, so the part may be the larger one.
+    fn subtract(&mut self, part: Load) {
+        self.requests = self.requests.saturating_sub(part.requests);
+        self.bytes = self.bytes.saturating_sub(part.bytes);
     }
 }
 
@@ -67,23 +76,21 @@ impl TopWindow {
         let seconds = last.duration_since(*first).as_secs_f64().max(1.0);
 
         let mut paths = Loads::new();
-        let mut parents = Loads::new();
+        let mut sums = Loads::new();
         let mut clients = Loads::new();
         let mut peers = HashMap::new();
         for (_, samples) in self.polls.iter().skip(1) {
             add_sketch(&mut paths, &samples.paths, |path| &**path);
-            add_sketch(&mut parents, &samples.parents, |path| &**path);
+            for level in &samples.subtrees {
+                add_sketch(&mut sums, level, |path| &**path);
+            }
             add_sketch(&mut clients, &samples.clients, |client| client.session);
             for entry in samples.clients.entries() {
                 peers.insert(entry.key.session, entry.key.peer);
             }
         }
 
-        let mut total = Load::default();
-        for load in clients.values() {
-            total.add(load.requests, load.bytes);
-        }
-        let paths = heavy_paths(paths, parents, total);
+        let paths = top_paths(&paths, &sums);
 
         let path_json = |path: String| json!({ "path": path });
         let client_json =
@@ -92,22 +99,50 @@ impl TopWindow {
     }
 }
 
-/// Returns the individually busy nodes, plus a `/node/*` entry for each parent whose remaining children are busy
-/// together.
-fn heavy_paths(paths: Loads<&[u8]>, mut parents: Loads<&[u8]>, total: Load) -> Loads<String> {
-    let is_heavy = |load: &Load| load.weight() * SHARE_MIN_DIVISOR >= total.weight();
-    let mut heavy = Loads::new();
-    for (path, load) in paths.into_iter().filter(|(_, load)| is_heavy(load)) {
-        if let Some(parent_load) = parent(path).and_then(|parent| parents.get_mut(parent)) {
-            parent_load.requests = parent_load.requests.saturating_sub(load.requests);
-            parent_load.bytes = parent_load.bytes.saturating_sub(load.bytes);
+/// Returns the rows of the list of paths. `sums` has the load of each subtree.
+fn top_paths<'p>(paths: &Loads<&'p [u8]>, sums: &Loads<&'p [u8]>) -> Vec<(String, Load)> {
+    let Some(total) = sums.get(WHOLE_TREE) else {
+        return Vec::new();
+    };
+    let mut heavy = Vec::new();
+    for divisor in SHARE_MIN_DIVISORS {
+        heavy = heavy_paths(paths, sums.clone(), total.weight().div_ceil(divisor));
+        if heavy.len() <= ROWS_MAX {
+            break;
         }
-        heavy.insert(String::from_utf8_lossy(path).into_owned(), load);
-    }
-    for (path, load) in parents.into_iter().filter(|(_, load)| is_heavy(load)) {
-        heavy.insert(format!("{}/*", String::from_utf8_lossy(path)), load);
     }
     heavy
+}
+
+/// Returns the nodes whose load has at least `weight_min`, and a `/node/*` entry for each subtree whose load still has
+/// that weight without the entries inside it. No load is in two entries.
+fn heavy_paths<'p>(paths: &Loads<&'p [u8]>, mut sums: Loads<&'p [u8]>, weight_min: u64) -> Vec<(String, Load)> {
+    let mut heavy = Vec::new();
+    for (path, load) in paths.iter().filter(|(_, load)| load.weight() >= weight_min) {
+        subtract_from_subtrees(&mut sums, path, *load);
+        heavy.push((String::from_utf8_lossy(path).into_owned(), *load));
+    }
+
+    // A subtree's name is longer than the names of those that contain it.
+    let mut innermost_first: Vec<&[u8]> = sums.keys().copied().collect();
+    innermost_first.sort_unstable_by_key(|subtree| Reverse(subtree.len()));
+    for subtree in innermost_first {
+        let load = sums[subtree];
+        if load.weight() >= weight_min {
+            subtract_from_subtrees(&mut sums, subtree, load);
+            heavy.push((format!("{}*", String::from_utf8_lossy(subtree)), load));
+        }
+    }
+    heavy
+}
+
+/// Subtracts the load of a listed path from the subtrees that contain it.
+fn subtract_from_subtrees<'p>(sums: &mut Loads<&'p [u8]>, path: &'p [u8], load: Load) {
+    for subtree in subtrees(path) {
+        if let Some(sum) = sums.get_mut(subtree) {
+            sum.subtract(load);
+        }
+    }
 }
 
 /// Adds each entry of `sketch` to the load that `key` selects.
@@ -119,7 +154,7 @@ fn add_sketch<'s, K, Q: Hash + Eq>(loads: &mut Loads<Q>, sketch: &'s TopSketch<K
 }
 
 /// Returns the busiest keys with their estimated rates. `describe` returns the fields that identify a key.
-fn rows<K>(loads: Loads<K>, seconds: f64, describe: impl Fn(K) -> Value) -> Vec<Value> {
+fn rows<K>(loads: impl IntoIterator<Item = (K, Load)>, seconds: f64, describe: impl Fn(K) -> Value) -> Vec<Value> {
     let mut busiest: Vec<(K, Load)> = loads.into_iter().collect();
     busiest.sort_unstable_by_key(|(_, load)| Reverse(load.weight()));
     busiest.truncate(ROWS_MAX);
@@ -139,24 +174,47 @@ fn rows<K>(loads: Loads<K>, seconds: f64, describe: impl Fn(K) -> Value) -> Vec<
 mod tests {
     use super::*;
 
+    /// Asserts the rows for a load, which is given as paths with their numbers of requests.
+    #[track_caller]
+    fn assert_rows(loads: &[(String, u64)], expected: &[(&str, u64)]) {
+        let mut paths = Loads::new();
+        let mut sums = Loads::new();
+        for (path, requests) in loads {
+            paths.entry(path.as_bytes()).or_default().add(*requests, 0);
+            for subtree in subtrees(path.as_bytes()) {
+                sums.entry(subtree).or_default().add(*requests, 0);
+            }
+        }
+
+        let rows = top_paths(&paths, &sums);
+        let mut found: Vec<(&str, u64)> = rows.iter().map(|(path, load)| (&**path, load.requests)).collect();
+        found.sort_unstable();
+        assert_eq!(found, expected);
+    }
+
+    /// Returns `count` paths with 10 requests each. A number replaces the `#` in `pattern`.
+    fn spread(pattern: &str, count: u32) -> Vec<(String, u64)> {
+        let path = |number: u32| pattern.replace('#', &number.to_string());
+        (0..count).map(|number| (path(number), 10)).collect()
+    }
+
     #[test]
     fn many_light_nodes_are_heavy_together() {
-        let load = |requests| Load {
-            requests,
-            bytes: requests * 100,
-        };
-        let names: Vec<String> = (0..60).map(|number| format!("/a/{number}")).collect();
-        let mut paths: Loads<&[u8]> = names.iter().map(|name| (name.as_bytes(), load(10))).collect();
-        paths.extend([(&b"/a/hot"[..], load(300)), (&b"/b/one"[..], load(100))]);
-        let parents = Loads::from([(&b"/a"[..], load(900)), (&b"/b"[..], load(100))]);
+        let mut loads = spread("/a/#", 60);
+        loads.push(("/a/hot".to_owned(), 300));
+        loads.push(("/b/one".to_owned(), 100));
+        assert_rows(&loads, &[("/a/*", 600), ("/a/hot", 300), ("/b/one", 100)]);
+    }
 
-        let mut found: Vec<(String, u64)> = heavy_paths(paths, parents, load(1000))
-            .into_iter()
-            .map(|(path, load)| (path, load.requests))
-            .collect();
-        found.sort();
+    #[test]
+    fn a_load_is_listed_once_under_the_smallest_heavy_subtree() {
+        let loads = [spread("/t/#/state", 500), spread("/t/7/p/#", 100), spread("/#", 200)].concat();
+        assert_rows(&loads, &[("/*", 2000), ("/t/*", 5000), ("/t/7/p/*", 1000)]);
+    }
 
-        let expected = [("/a/*", 600), ("/a/hot", 300), ("/b/one", 100)];
-        assert_eq!(found, expected.map(|(path, requests)| (path.to_owned(), requests)));
+    #[test]
+    fn more_heavy_nodes_than_rows_are_summed() {
+        assert_rows(&spread("/t/#/state", 40), &[("/t/*", 400)]);
+        assert_rows(&spread("/t/#/state", 13), &[("/t/*", 130)]);
     }
 }

@@ -18,7 +18,6 @@ use proto::opcode::OpCode;
 use proto::record::{CONTROL_OP, ConnectRequest, RESUME_OP, RequestHeader, xid};
 use runtime::work::{self, Slice};
 use status::roles::Mode;
-use status::top::SampledClient;
 use tree::acl::Identity;
 use tree::code::Code;
 
@@ -288,11 +287,9 @@ impl Dispatcher<'_> {
             }
             _ => {
                 if self.client.stats.sampler.is_due() {
-                    self.sample(header.op, body);
+                    self.sample(xid, header.op, body);
                 }
-                let next = self.start(request, header.op, frame);
-                self.client.stats.sampler.end_request();
-                next
+                self.start(request, header.op, frame)
             }
         }
     }
@@ -315,16 +312,13 @@ impl Dispatcher<'_> {
         handshake::begin(client, &record, frame, &mut self.intake.handshakes)
     }
 
-    /// Samples a request for the web page's top lists.
-    fn sample(&mut self, opcode: i32, body: &[u8]) {
+    /// Samples a request for the web page's top lists. It is counted with its reply.
+    fn sample(&mut self, xid: i32, opcode: i32, body: &[u8]) {
         let is_multi = matches!(OpCode::from_wire(opcode), Some(OpCode::Multi | OpCode::MultiRead));
         let first_op_start = if is_multi { MULTI_HEADER_LEN } else { 0 };
         let path = body.get(first_op_start..).and_then(codec::request::peek_path);
-        let client = SampledClient {
-            session: self.client.conn.session(),
-            peer: self.client.conn.peer(),
-        };
-        self.client.stats.sampler.record(client, path, HEADER_LEN + body.len());
+        let sample = self.client.stats.sampler.sample(xid, path, HEADER_LEN + body.len());
+        self.client.conn.stats_mut().samples.push(sample);
     }
 
     /// Touches the session, and executes a request unless it has waited too long. `opcode` is the one in its header.

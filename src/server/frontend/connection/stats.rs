@@ -2,6 +2,7 @@
 
 use ids::Millis;
 use metrics::RequestLatency;
+use status::top::PendingSamples;
 
 use crate::frontend::request::{NO_ABBREVIATION, RequestKind};
 
@@ -29,6 +30,8 @@ pub struct ConnStats {
     pub last_response: Millis,
     /// Latency of the last reply, ms.
     pub last_latency_ms: u64,
+    /// The requests that were sampled for the web page, until they are answered.
+    pub samples: PendingSamples,
 }
 
 impl ConnStats {
@@ -44,6 +47,7 @@ impl ConnStats {
             last_zxid: 0,
             last_response: Millis::new(0),
             last_latency_ms: 0,
+            samples: PendingSamples::default(),
         }
     }
 

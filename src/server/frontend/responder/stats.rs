@@ -6,7 +6,7 @@ use ids::{Millis, SessionId};
 use metrics::{Counter, Elapsed, Latency, Metrics, Summary};
 use runtime::clock::Now;
 use status::roles::Mode;
-use status::top::RequestSampler;
+use status::top::{RequestSampler, SampledClient};
 
 use super::Responder;
 use crate::frontend::connection::ConnStats;
@@ -140,7 +140,13 @@ pub(super) fn on_replied(client: &mut Responder<'_>, request: RequestContext, zx
     client.metrics.packets_sent += 1;
     client.metrics.answered(took);
     client.metrics.responded(u32::try_from(len).unwrap_or(u32::MAX));
-    client.stats.sampler.answered(len);
+    if let Some(sample) = client.conn.stats_mut().samples.take(request.xid) {
+        let sender = SampledClient {
+            session: client.conn.session(),
+            peer: client.conn.peer(),
+        };
+        client.stats.sampler.record(sender, &sample, len);
+    }
 
     if request.kind.counts_as_write() {
         client.metrics.time(Latency::Update, took);
