@@ -21,6 +21,8 @@ use crate::threads;
 const WRITE_REFUSAL_KEY: &str = "writes_refused_reason";
 /// The key for a warning that `srvr` reports.
 const WARNING_KEY: &str = "warning";
+/// The key for the ids of the lagging members, which a leader's `srvr` reports.
+const LAGGING_KEY: &str = "lagging_members";
 
 /// The statistics that one server reports.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -151,6 +153,9 @@ impl ServerStats {
         if let Some(warning) = line("Warning") {
             monitored.insert(WARNING_KEY.to_owned(), warning.to_owned());
         }
+        if let Some(ids) = line("Lagging members") {
+            monitored.insert(LAGGING_KEY.to_owned(), ids.to_owned());
+        }
 
         let latency = line("Latency min/avg/max").unwrap_or_default();
         let mut after_minimum = latency.split('/').skip(1);
@@ -190,6 +195,15 @@ impl ServerStats {
     #[doc(hidden)]
     pub fn warning(&self) -> Option<&str> {
         self.monitored.get(WARNING_KEY).map(String::as_str)
+    }
+
+    /// Returns whether this server leads, and reports in `srvr` that `member` is not in sync.
+    #[doc(hidden)]
+    pub fn reports_as_lagging(&self, member: Sid) -> bool {
+        let Some(ids) = self.monitored.get(LAGGING_KEY) else {
+            return false;
+        };
+        ids.split(',').any(|id| id.parse() == Ok(member.to_u64()))
     }
 
     /// Returns whether the server is being drained.

@@ -11,7 +11,7 @@ use crate::command::FourLetterCommand;
 use crate::mntr;
 use crate::refusal::WriteRefusal;
 use crate::report::{self, Bucket, ConnStatus, GlobalSessions, Sessions};
-use crate::roles::{Expiries, Mode, by_path, watch_totals};
+use crate::roles::{Expiries, MemberState, Mode, by_path, watch_totals};
 use crate::status_report::StatusReport;
 
 /// The output of a member without a leader for commands that need one.
@@ -55,7 +55,7 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
     } else {
         ""
     };
-    let mut notes = [draining, &write_refusal(status)].concat();
+    let mut notes = [draining, &lagging_members(status), &write_refusal(status)].concat();
     if status.has_left_ensemble {
         notes += &format!("Warning: {LEFT_ENSEMBLE}\n");
     }
@@ -77,6 +77,18 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
     } else {
         text
     }
+}
+
+/// Returns the line of a leader's `srvr` that names its lagging members, if it has any. The other members read it for
+/// their web pages, because `mntr` is not allowed by default.
+fn lagging_members(status: &StatusReport) -> String {
+    let members = status.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
+    let lagging = members.filter(|member| member.state == MemberState::Lagging);
+    let ids: Vec<String> = lagging.map(|member| member.sid.to_u64().to_string()).collect();
+    if ids.is_empty() {
+        return String::new();
+    }
+    format!("Lagging members: {}\n", ids.join(","))
 }
 
 /// Returns the line of `srvr` that explains why writes are refused, if they are. Without a leader, the mode does that.

@@ -54,7 +54,7 @@ function behindCell({ mode, state, zxid, lag, lag_ms: lagMs, lag_zxids: lagZxids
     return number(lagZxids ? `${count(lagZxids)}, ${millis(lagMs)}` : '0', state === 'lagging');
   }
   // Members are read at slightly different times, so less than one second of writes is no reason to warn.
-  if (typeof lag === 'number') return number(count(lag), lag > Math.max(commits, 10));
+  if (typeof lag === 'number') return number(count(lag), state === 'lagging' || lag > Math.max(commits, 10));
   const [epoch = 0, counter = 0] = members.find((member) => member.mode === 'leader')?.zxid ?? [];
   const isOlder = mode !== 'leader' && Boolean(mode) && zxid !== undefined && zxid[0] < epoch && counter > 0;
   return number(isOlder ? 'older epoch' : NONE, isOlder);

@@ -16,7 +16,7 @@ use config::Config;
 use ids::Sid;
 use runtime::clock::Now;
 use serde_json::{Value, json};
-use status::roles::{LearnerStatus, Mode};
+use status::roles::{LearnerStatus, MemberState, Mode};
 use status::status_report::StatusReport;
 use zab::leader::Priority;
 
@@ -180,6 +180,12 @@ impl PolledMembers {
         rows
     }
 
+    /// Returns the latest reading of the leader, if it still led then.
+    fn leaders_stats(&self) -> Option<&ServerStats> {
+        let poll = self.latest.get(&self.leader?)?;
+        poll.reading.serving().filter(|stats| stats.mode == "leader")
+    }
+
     /// Whether a member was a leader or a follower at its latest reading.
     fn is_voting(&self, sid: Sid) -> bool {
         let mode = self.latest.get(&sid).and_then(|poll| poll.reading.mode());
@@ -298,10 +304,10 @@ pub fn all(config: &Config, report: &StatusReport, polls: &PolledMembers) -> Val
         member["id"] = json!(sid.to_u64());
         member["address"] = json!(client_address(&spec, &default_address).to_string());
         member["is_observer"] = json!(spec.is_observer);
-        if report.mode == Mode::Leader
-            && let Some(status) = learners.get(&sid)
-        {
-            add_leaders_view(&mut member, status);
+        match (report.mode, learners.get(&sid), polls.leaders_stats()) {
+            (Mode::Leader, Some(status), _) => add_leaders_view(&mut member, status),
+            (Mode::Follower | Mode::Observer, _, Some(leader)) => add_polled_leaders_view(&mut member, sid, leader),
+            _ => {}
         }
         list.push(member);
     }
@@ -314,6 +320,15 @@ fn add_leaders_view(member: &mut Value, status: &LearnerStatus) {
     member["lag_zxids"] = json!(status.lag_zxids);
     if member.get("is_draining").is_none() {
         member["is_draining"] = json!(status.priority == Some(Priority::DRAINING.to_i32()));
+    }
+}
+
+/// Adds the state that another member, the leader, reports for `sid`. Without `mntr`, it names only lagging members.
+fn add_polled_leaders_view(member: &mut Value, sid: Sid, leader: &ServerStats) {
+    if let Some(state) = metric::<String>(leader, &format!("member_{}_state", sid.to_u64())) {
+        member["state"] = json!(state);
+    } else if leader.reports_as_lagging(sid) {
+        member["state"] = json!(MemberState::Lagging.name());
     }
 }
 
