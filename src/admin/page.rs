@@ -43,7 +43,7 @@ const PAGE_HEADER: &str = "ringkeeper-page";
 const MARKUP: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
 /// The scripts, concatenated in this order into one module.
-const SCRIPTS: [&str; 14] = [
+const SCRIPTS: [&str; 15] = [
     include_str!("page/words.js"),
     include_str!("page/record.js"),
     include_str!("page/verdict.js"),
@@ -55,6 +55,7 @@ const SCRIPTS: [&str; 14] = [
     include_str!("page/usage.js"),
     include_str!("page/json.js"),
     include_str!("page/recipes.js"),
+    include_str!("page/place.js"),
     include_str!("page/tree.js"),
     include_str!("page/changes.js"),
     include_str!("page/main.js"),
@@ -203,7 +204,8 @@ pub fn fuzz_page(bytes: &[u8]) {
         "the host name is a substring of the header"
     );
 
-    node::data(bytes);
+    node::data(bytes, bytes.len());
+    node::data(bytes, usize::MAX);
     balance::fuzz(bytes);
     caller::fuzz(bytes, &CONFIG.local.auth);
 }

@@ -28,8 +28,10 @@ pub struct NodeQuery {
 pub struct NodeView {
     /// The node's Stat.
     pub stat: Stat,
-    /// The beginning of its data, or `None` for null.
-    pub data: Option<Vec<u8>>,
+    /// Its data, or `None` for null.
+    pub data: Option<Bytes>,
+    /// Whether the server is in read-only mode, in which its tree may be out of date.
+    pub is_read_only: bool,
     /// The node's ACL, as `getAcl` returns it.
     pub acl: Vec<Acl>,
     /// The first matching children, sorted by name. The Stat is `None` if the caller may not read the child.

@@ -3,7 +3,7 @@
 //! Each change is made by an ordinary client of this server, on a separate thread, within [`CHANGE_TIMEOUT_MS`].
 //!
 //! Invariant: a change has at most the permissions of one digest user. The server's own address and certificate grant
-//! it nothing.
+//! it nothing. A new node gets its parent's ACL.
 
 use std::io;
 use std::sync::LazyLock;
@@ -15,13 +15,16 @@ use client::handle::Client;
 use client::sockets;
 use client::znodes::CreateMode;
 use futures_lite::future;
-use proto::record::{DeleteRequest, Request};
-use runtime::blocking::ThreadPool;
+use proto::record::{CreateRequest, DeleteRequest, Request};
+use runtime::blocking::{BlockingError, ThreadPool};
 use security::auth::ANONYMOUS_SCHEME;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use shared::channels::NodeQuery;
+use tree::acl::{Acl, Identity};
 use tree::code::Code;
 
+use super::node::{self, ReadError};
 use crate::caller::Caller;
 use crate::{AdminState, own_address};
 
@@ -46,7 +49,7 @@ pub(super) struct Change {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum ChangeKind {
-    /// Creates a persistent node with an open ACL.
+    /// Creates a persistent node with its parent's ACL.
     Create { data: String },
     /// Replaces the data if the node has this version.
     Set { data: String, version: i32 },
@@ -71,6 +74,10 @@ enum ChangeError {
     SessionLost,
     #[error("The request timed out. The change may have been applied, so check before you retry.")]
     TimedOut,
+    #[error("Cannot read the parent's ACL. {0}")]
+    Parent(#[from] ReadError),
+    #[error(transparent)]
+    Pool(#[from] BlockingError),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -93,15 +100,10 @@ pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change
     if change.user.is_empty() {
         change.user = caller.password.clone().unwrap_or_default();
     }
-    let address = own_address(&admin.config.local);
     let path = change.path.clone();
     let user = change.user.split(':').next().unwrap_or_default().to_owned();
 
-    let problem = match CHANGE_POOL.run(move || run(address, &change)).await {
-        Ok(Ok(())) => None,
-        Ok(Err(error)) => Some(error.to_string()),
-        Err(error) => Some(error.to_string()),
-    };
+    let problem = apply(admin, change).await.err().map(|error| error.to_string());
 
     let caller = caller.names();
     match &problem {
@@ -111,8 +113,34 @@ pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change
     json!({ "problem": problem })
 }
 
-/// Opens a session, makes the change, and closes the session. This blocks.
-fn run(address: Address, change: &Change) -> Result<(), ChangeError> {
+async fn apply(admin: &AdminState, change: Change) -> Result<(), ChangeError> {
+    let acl = match change.what {
+        ChangeKind::Create { .. } => parents_acl(admin, &change.path).await?,
+        ChangeKind::Set { .. } | ChangeKind::Delete { .. } => Vec::new(),
+    };
+    let address = own_address(&admin.config.local);
+    CHANGE_POOL.run(move || run(address, &change, &acl)).await?
+}
+
+/// Returns the ACL of a path's parent. It is read as the super user, because a user without the admin permission gets
+/// it without its password hashes. The page never receives it.
+async fn parents_acl(admin: &AdminState, path: &str) -> Result<Vec<Acl>, ReadError> {
+    let parent = match path.rsplit_once('/') {
+        Some(("", _)) => tree::path::ROOT,
+        Some((parent, _)) => parent,
+        None => return Err(ReadError::InvalidPath),
+    };
+    let query = NodeQuery {
+        path: parent.into(),
+        identities: vec![Identity::new("super", "")],
+        after: Box::default(),
+        part: Box::default(),
+    };
+    Ok(node::read(admin, query).await?.acl)
+}
+
+/// Opens a session, makes the change, and closes the session. `acl` is for a new node. This blocks.
+fn run(address: Address, change: &Change, acl: &[Acl]) -> Result<(), ChangeError> {
     let mut identities: Vec<(Box<str>, Box<[u8]>)> = vec![(ANONYMOUS_SCHEME.into(), Box::default())];
     if !change.user.is_empty() {
         identities.push(("digest".into(), change.user.as_bytes().into()));
@@ -128,17 +156,23 @@ fn run(address: Address, change: &Change) -> Result<(), ChangeError> {
             client.sleep_until(client.now().plus(CHANGE_TIMEOUT_MS)).await;
             Err(ChangeError::TimedOut)
         };
-        let result = future::or(send_change(&client, change), time_out).await;
+        let result = future::or(send_change(&client, change, acl), time_out).await;
         client.close().await;
         result
     })?
 }
 
-async fn send_change(client: &Client, change: &Change) -> Result<(), ChangeError> {
+async fn send_change(client: &Client, change: &Change, acl: &[Acl]) -> Result<(), ChangeError> {
     let path = &change.path;
     match &change.what {
         ChangeKind::Create { data } => {
-            client.create(path, data.as_bytes(), CreateMode::Persistent).await?;
+            let request = CreateRequest {
+                path: Some(path.into()),
+                data: Some(data.as_bytes()),
+                acl: Some(acl.iter().map(wire_acl).collect()),
+                flags: CreateMode::Persistent as i32,
+            };
+            client.request(&Request::Create(request)).await?;
         }
         ChangeKind::Set { data, version } => {
             client.set(path, data.as_bytes(), *version).await?;
@@ -152,4 +186,8 @@ async fn send_change(client: &Client, change: &Change) -> Result<(), ChangeError
         }
     }
     Ok(())
+}
+
+fn wire_acl(entry: &Acl) -> proto::record::Acl<'_> {
+    proto::record::Acl::new(entry.perms, &entry.scheme, &entry.id)
 }

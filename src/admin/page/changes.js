@@ -1,84 +1,110 @@
 // The form that creates, updates and deletes nodes, if the server allows it. Updates and deletes are conditional on the displayed
 // version, so they cannot overwrite a newer change.
+//
+// Invariant: the form is enabled only while it holds the displayed node, and no change is in progress.
 
 /** @typedef {{ create: { data: string } } | { set: { data: string, version: number } } | { delete: { version: number } }} What */
 
 class Changes {
   form = find('#change', HTMLFormElement);
-  data = find('#change textarea', HTMLTextAreaElement);
-  child = find('#change [name=name]', HTMLInputElement);
+  controls = find('#change fieldset', HTMLFieldSetElement);
+  data = find('#change [name=data]', HTMLTextAreaElement);
   set = find('#change [name=set]', HTMLButtonElement);
-  remove = find('#change [name=delete]', HTMLButtonElement);
-  /** The path that awaits delete confirmation. The next click on the button deletes it. */
-  doomed = '';
+  childName = find('#change [name=name]', HTMLInputElement);
+  childData = find('#change [name=childData]', HTMLTextAreaElement);
+  /** Asks before a deletion. It has its own button, which neither a double click nor a held key reaches. */
+  confirmation = find('#confirmation', HTMLElement);
+  /** The line break of the displayed data. A text area turns every line break into LF. */
+  lineBreak = '\n';
 
   /** @param {Tree} tree */
   constructor(tree) {
     this.tree = tree;
-    /** @type {(act: () => Promise<void>) => (event: Event) => void} */
-    const on = (act) => (event) => {
-      event.preventDefault();
-      act().catch((error) => this.tell(String(error.message)));
-    };
     // Pressing Enter in the name field creates the child.
-    this.form.addEventListener('submit', on(() => this.createChild()));
-    this.set.addEventListener('click', on(() => this.setData()));
-    this.remove.addEventListener('click', on(() => this.deleteNode()));
-    tree.onShown = () => this.follow();
+    this.form.addEventListener('submit', (event) => {
+      event.preventDefault();
+      this.createChild();
+    });
+    this.set.addEventListener('click', () => this.setData());
+    find('#change [name=delete]', HTMLButtonElement).addEventListener('click', () => (this.confirmation.hidden = false));
+    find('#change [name=cancel]', HTMLButtonElement).addEventListener('click', () => (this.confirmation.hidden = true));
+    find('#change [name=confirm]', HTMLButtonElement).addEventListener('click', () => this.deleteNode());
+    tree.onChange = () => this.follow();
   }
 
-  /** Resets the form after a node is loaded or reloaded. */
+  /** Resets the form when a node begins to load, and when it has loaded. */
   follow() {
-    const { data, stat } = this.tree.shown ?? {};
-    // Disable saving for truncated or binary data, because writing it back would corrupt it.
-    const isWhole = !data || (data.text !== undefined && data.length === stat?.length);
-    this.data.value = (isWhole && data?.text) || '';
-    this.set.disabled = !isWhole;
-    this.expect('');
+    const { shown, place } = this.tree;
+    this.form.reset();
+    this.controls.disabled = !shown;
+    this.confirmation.hidden = true;
+    say(find('#confirmation span', HTMLElement), `Delete ${place.path}?`);
     this.tell('');
+    if (shown) this.edit(shown);
   }
 
-  /** @param {string} path */
-  expect(path) {
-    this.doomed = path;
-    say(this.remove, path ? `Confirm: delete ${path}` : 'Delete node');
+  /**
+   * Offers a node's data for editing, if saving it unchanged would store the same bytes.
+   * @param {Shown} shown
+   */
+  edit({ data, stat }) {
+    const text = data?.text ?? '';
+    const isWholeText = !data || (data.text !== undefined && data.length === stat.length);
+    this.lineBreak = text.includes('\r\n') ? '\r\n' : '\n';
+    this.data.value = text;
+
+    const isEditable = isWholeText && this.editedText === text;
+    if (!isEditable) this.data.value = '';
+    this.data.placeholder = isEditable ? '' : 'This data cannot be edited here: it is binary or too long, or its line breaks are not all LF or all CRLF.';
+    this.data.disabled = !isEditable;
+    this.set.disabled = !isEditable;
+  }
+
+  get editedText() {
+    return this.data.value.replaceAll('\n', this.lineBreak);
   }
 
   /** @param {string} problem */
   tell(problem) {
-    say(find('#change p', HTMLElement), problem);
-  }
-
-  get version() {
-    return this.tree.shown?.stat.version ?? 0;
+    say(find('#change [role=status]', HTMLElement), problem);
   }
 
   async createChild() {
-    const path = childOf(this.tree.path, this.child.value);
-    if (await this.make(path, { create: { data: this.data.value } })) await this.tree.show('');
+    const path = childOf(this.tree.place.path, this.childName.value);
+    if (await this.make(path, () => ({ create: { data: this.childData.value } }))) await this.tree.load();
   }
 
   async setData() {
-    const { version, data } = this;
-    if (await this.make(this.tree.path, { set: { data: data.value, version } })) await this.tree.show('');
+    if (await this.make(this.tree.place.path, (version) => ({ set: { data: this.editedText, version } }))) await this.tree.load();
   }
 
   async deleteNode() {
-    const { path } = this.tree;
-    if (this.doomed !== path) return this.expect(path);
-    const above = path.slice(0, path.lastIndexOf('/')) || '/';
-    if (await this.make(path, { delete: { version: this.version } })) location.hash = linkTo(above);
+    const { path } = this.tree.place;
+    if (await this.make(path, (version) => ({ delete: { version } }))) location.hash = linkTo(parentOf(path));
   }
 
   /**
-   * Sends a change to the server and displays any error. Returns whether the change succeeded.
+   * Sends a change to the server and displays any error. Returns whether it succeeded and its node is still displayed.
    * @param {string} path
-   * @param {What} what
+   * @param {(version: number) => What} describe returns the change, given the displayed version
    */
-  async make(path, what) {
+  async make(path, describe) {
+    const { shown } = this.tree;
+    if (!shown || this.controls.disabled) return false;
+    const request = { path, user: this.tree.field('user').value, what: describe(shown.stat.version) };
+    this.controls.disabled = true;
     /** @type {{ problem: string | null }} */
-    const { problem } = await ask('change', { path, user: this.tree.field('user').value, what });
+    const { problem } = await ask('change', request).catch((error) => ({ problem: changeProblem(error) }));
+
+    if (shown !== this.tree.shown) {
+      if (problem) this.tell(`${path}: ${problem}`);
+      return false;
+    }
+    this.controls.disabled = false;
     this.tell(problem ?? '');
     return problem === null;
   }
 }
+
+/** @param {Error} error */
+const changeProblem = (error) => (error instanceof Refusal ? error.message : `${error.message}. The change may have been applied, so check before you retry.`);

@@ -6,8 +6,17 @@ let rejection = '';
 /** An error that the server has responded with. */
 class Refusal extends Error {}
 
+/** A response that a proxy has sent instead of the server's. */
+class ProxyError extends Error {}
+
+/** The page's URL, which has a path prefix behind a proxy. It omits any password, because fetch refuses a URL with one. */
+const BASE_URL = location.origin + location.pathname.replace(/\/?$/, '/');
+
+/** The statuses with which a proxy reports that the server has not responded. */
+const GATEWAY_STATUSES = [502, 504];
+
 /**
- * Requests `/page/NAME` and returns the JSON response. Uses POST if `request` is given.
+ * Requests `page/NAME` and returns the JSON response. Uses POST if `request` is given.
  * @template T
  * @param {string} name
  * @param {object} [request]
@@ -18,11 +27,12 @@ async function ask(name, request) {
   const post = { method: 'POST', headers: { 'content-type': 'application/json', 'ringkeeper-page': '1' }, body: JSON.stringify(request) };
   // Only polls time out here. The server limits a user's request itself, and an aborted change could still take effect.
   const options = request ? post : { signal: AbortSignal.timeout(PATIENCE_MS) };
-  // fetch refuses a relative URL if the page's own URL contains a password.
-  const answer = await fetch(`${location.origin}/page/${name}`, options);
+  const answer = await fetch(`${BASE_URL}page/${name}`, options);
   if (answer.status === 401) rejection = 'The server no longer accepts your credentials. Reload the page to log in again.';
-  if (!answer.ok) throw new Refusal(await answer.text());
-  return answer.json();
+  const type = answer.headers.get('content-type') ?? '';
+  if (answer.ok && type.startsWith('application/json')) return answer.json();
+  if (!answer.ok && type.startsWith('text/plain') && !GATEWAY_STATUSES.includes(answer.status)) throw new Refusal((await answer.text()).trim());
+  throw new ProxyError(`A proxy responded for the server, with HTTP status ${answer.status}`);
 }
 
 /**

@@ -9,6 +9,7 @@ const PATIENCE_MS = 3000;
 
 const recording = new Recording();
 const charts = new Charts();
+const tree = new Tree();
 
 /**
  * Displays the server's identity, uptime, tree size and zxid in the page header.
@@ -23,8 +24,8 @@ function identify(server, id) {
     return value === null ? `${NONE} ${many}` : counted(value, one, many);
   };
   const name = id === undefined ? location.host : `member ${id} at ${location.host}`;
-  const tree = `${amount('node', 'nodes')} (${known(latest('data_bytes'), size)}), ${amount('watch', 'watches')}, ${amount('session', 'sessions')}`;
-  say(find('#identity', HTMLElement), `Ringkeeper, ${name}, up ${span(server.uptime_ms)}. ${tree}, zxid ${server.zxid}`);
+  const totals = `${amount('node', 'nodes')} (${known(latest('data_bytes'), size)}), ${amount('watch', 'watches')}, ${amount('session', 'sessions')}`;
+  say(find('#identity', HTMLElement), `Ringkeeper, ${name}, up ${span(server.uptime_ms)}. ${totals}, zxid ${server.zxid}`);
 }
 
 /** @param {Told} told */
@@ -37,6 +38,7 @@ function show(told) {
   showUsage(told);
   charts.show(recording, members ?? []);
   find('#change', HTMLElement).hidden = !told.is_writable;
+  if (server && server.mode !== 'standalone' && !hasLeader(server)) tree.markStale();
   // On failure, the next poll retries.
   showWarnings(told.warnings).catch(() => {});
 }
@@ -53,7 +55,8 @@ async function look() {
     // A restarted server may have as many warnings as before, but other ones.
     warningsSeen = -1;
     silentSince ??= Date.now();
-    const cause = error instanceof Refusal ? `This server refuses the page's requests: ${error.message.trim()}` : `This server has not responded since ${moment(silentSince)}`;
+    const silence = `This server has not responded since ${moment(silentSince)}${error instanceof ProxyError ? `. ${error.message}` : ''}`;
+    const cause = error instanceof Refusal ? `This server refuses the page's requests: ${error.message}` : silence;
     const text = `${cause}. The data below is stale. Retrying automatically.`;
     judge({ level: 'bad', text: rejection || text }, []);
   }
@@ -68,6 +71,8 @@ connections.addEventListener('toggle', () => {
   // Ignore the error: the headline already reports an unresponsive server.
   if (connections.open) showConnections().catch(() => {});
 });
-const tree = new Tree();
 new Changes(tree);
-whileSeen('#tree', () => tree.show(''));
+tree.start();
+whileSeen('#tree', async () => {
+  if (!tree.lastRequest) await tree.load();
+});

@@ -6,6 +6,8 @@
 //! Invariant: ACLs are checked against the caller's identities and the user entered in the form, but never against an
 //! IP address.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use security::auth::{AuthOutcome, authenticate};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -18,6 +20,8 @@ use tree::stat::Stat;
 use crate::caller::Caller;
 use crate::{AdminState, QUERY_TIMEOUT};
 
+/// Maximum number of bytes displayed for text.
+const TEXT_LEN_MAX: usize = 64 * 1024;
 /// Maximum number of bytes displayed for binary data.
 const BINARY_LEN_MAX: usize = 1024;
 
@@ -35,6 +39,40 @@ pub(super) struct NodeRequest {
     /// `user:password`, or empty for an anonymous request.
     #[serde(default)]
     user: Box<str>,
+    /// Return only the node's data, but all of it.
+    #[serde(default)]
+    download: bool,
+}
+
+/// Why a node cannot be read. The page displays the text.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error("The node does not exist.")]
+    NoNode,
+    #[error("The ACL does not allow this user to read the node.")]
+    NoAuth,
+    #[error("The path is invalid.")]
+    InvalidPath,
+    #[error(
+        "This server has no leader, so its tree may be out of date. Use another member's page, or try again later."
+    )]
+    NoLeader,
+    #[error("The server rejected the request: {0:?}.")]
+    Rejected(Code),
+    #[error("The server is not responding.")]
+    NotResponding,
+}
+
+impl From<Code> for ReadError {
+    fn from(code: Code) -> ReadError {
+        match code {
+            Code::NoNode => ReadError::NoNode,
+            Code::NoAuth => ReadError::NoAuth,
+            Code::BadArguments => ReadError::InvalidPath,
+            Code::NotReadOnly => ReadError::NoLeader,
+            code => ReadError::Rejected(code),
+        }
+    }
 }
 
 /// Returns the requested node, or an error message, as JSON.
@@ -44,6 +82,7 @@ pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeReques
         after,
         part,
         user,
+        download,
     } = request;
     let latest = admin.reloads.latest();
     let auth = &latest.as_deref().unwrap_or(&admin.config).local.auth;
@@ -65,26 +104,26 @@ pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeReques
         after,
         part,
     };
-    match timeout(QUERY_TIMEOUT, admin.node_queries.request(query)).await {
-        Ok(Some(Ok(view))) => node_json(&view),
-        Ok(Some(Err(code))) => json!({ "problem": error_message(code) }),
-        Ok(None) | Err(_) => json!({ "problem": "The server is not responding." }),
+    match read(admin, query).await {
+        Ok(view) if download => json!({ "base64": STANDARD.encode(view.data.unwrap_or_default()) }),
+        Ok(view) => node_json(&view),
+        Err(error) => json!({ "problem": error.to_string() }),
     }
 }
 
-fn error_message(code: Code) -> String {
-    match code {
-        Code::NoNode => "The node does not exist.".to_owned(),
-        Code::NoAuth => "The ACL does not allow this user to read the node.".to_owned(),
-        Code::BadArguments => "The path is invalid.".to_owned(),
-        code => format!("The server rejected the request: {code:?}."),
+/// Reads a node from a frontend.
+pub(super) async fn read(admin: &AdminState, query: NodeQuery) -> Result<NodeView, ReadError> {
+    match timeout(QUERY_TIMEOUT, admin.node_queries.request(query)).await {
+        Ok(Some(result)) => Ok(result?),
+        Ok(None) | Err(_) => Err(ReadError::NotResponding),
     }
 }
 
 fn node_json(view: &NodeView) -> Value {
     json!({
         "stat": stat_json(&view.stat),
-        "data": view.data.as_deref().map(data),
+        "data": view.data.as_deref().map(|bytes| data(bytes, bytes.len())),
+        "is_read_only": view.is_read_only,
         "acl": view.acl.iter().map(acl_json).collect::<Vec<_>>(),
         "children": view.children.iter().map(child_json).collect::<Vec<_>>(),
         "has_more": view.has_more,
@@ -97,7 +136,10 @@ fn child_json((name, stat): &(Box<str>, Option<Stat>)) -> Value {
 }
 
 fn preview_json(child: &ChildPreview) -> Value {
-    json!({ "name": child.name, "stat": child.stat.as_ref().map(stat_json), "data": child.data.as_deref().map(data) })
+    let stat = child.stat.as_ref();
+    let stored_len = stat.map_or(0, |stat| stat.data_length as usize);
+    let data = child.data.as_deref().map(|start| data(start, stored_len));
+    json!({ "name": child.name, "stat": stat.map(stat_json), "data": data })
 }
 
 fn stat_json(stat: &Stat) -> Value {
@@ -116,12 +158,14 @@ fn stat_json(stat: &Stat) -> Value {
     })
 }
 
-/// Formats data as text if it is printable UTF-8, dropping a truncated last character. Otherwise formats the first
-/// bytes as hex.
-pub(super) fn data(bytes: &[u8]) -> Value {
+/// Formats the `start` of data that has `stored_len` bytes: as text if it is printable UTF-8, and otherwise as hex.
+pub(super) fn data(start: &[u8], stored_len: usize) -> Value {
+    let bytes = &start[..start.len().min(TEXT_LEN_MAX)];
+    let is_cut = bytes.len() < stored_len;
     let text = match std::str::from_utf8(bytes) {
         Ok(text) => Some(text),
-        Err(error) if error.error_len().is_none() => std::str::from_utf8(&bytes[..error.valid_up_to()]).ok(),
+        // The cut may have split a character.
+        Err(error) if is_cut && error.error_len().is_none() => std::str::from_utf8(&bytes[..error.valid_up_to()]).ok(),
         Err(_) => None,
     };
     let is_readable = |text: &&str| !text.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\r' | '\t'));
@@ -143,18 +187,26 @@ fn acl_json(acl: &Acl) -> Value {
 mod tests {
     use super::*;
 
+    fn whole(bytes: &[u8]) -> Value {
+        data(bytes, bytes.len())
+    }
+
     #[test]
     fn data_is_text_if_it_can_be_read() {
         assert_eq!(
-            data("<b>ä</b>\n".as_bytes()),
+            whole("<b>ä</b>\n".as_bytes()),
             json!({ "text": "<b>ä</b>\n", "length": 10 })
         );
-        assert_eq!(
-            data(&"ä".as_bytes()[..1]),
-            json!({ "text": "", "length": 0 }),
-            "the last character is truncated"
-        );
-        assert_eq!(data(b"\x00\xffa"), json!({ "hex": "00ff61", "length": 3 }));
-        assert_eq!(data(b"a\x1b[2J"), json!({ "hex": "611b5b324a", "length": 5 }));
+        assert_eq!(whole(b"\x00\xffa"), json!({ "hex": "00ff61", "length": 3 }));
+        assert_eq!(whole(b"a\x1b[2J"), json!({ "hex": "611b5b324a", "length": 5 }));
+    }
+
+    #[test]
+    fn an_incomplete_character_is_dropped_only_at_a_cut() {
+        assert_eq!(whole(b"a\xc3"), json!({ "hex": "61c3", "length": 2 }));
+        assert_eq!(data(b"a\xc3", 3), json!({ "text": "a", "length": 1 }));
+
+        let long = "€".repeat(TEXT_LEN_MAX);
+        assert_eq!(whole(long.as_bytes())["length"], TEXT_LEN_MAX - 1);
     }
 }

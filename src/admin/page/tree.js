@@ -1,5 +1,7 @@
-// The tree browser, which displays one node at a time. The path is stored in the URL after `#tree=`, so the back button works and
-// links to a node can be shared. The user's credentials are kept only in the page's memory.
+// The tree browser, which displays one node at a time. Its place is stored in the URL, so the back button works and links to a node
+// can be shared. The user's credentials are kept only in the page's memory.
+//
+// Invariant: `shown` is the node at `place`, or null while that is loading or cannot be read.
 
 /**
  * @typedef {object} Figures
@@ -23,19 +25,12 @@
  * @property {string} [problem] an error message; if present, all other properties are absent
  * @property {Figures} stat
  * @property {Data | null} data
+ * @property {boolean} is_read_only whether the server has no leader
  * @property {{ perms: string, scheme: string, id: string }[]} acl
  * @property {{ name: string, stat: Figures | null }[]} children
  * @property {boolean} has_more
  * @property {Preview[]} previews
  */
-
-const TREE = '#tree=';
-
-/** @param {string} path */
-const linkTo = (path) => TREE + path.split('/').map(encodeURIComponent).join('/');
-
-/** @param {string} parent @param {string} name */
-const childOf = (parent, name) => `${parent === '/' ? '' : parent}/${name}`;
 
 /**
  * Formats bytes as a hex dump: offset, hex digits and printable ASCII characters.
@@ -52,28 +47,30 @@ function dump(hex) {
 
 class Tree {
   form = find('#place', HTMLFormElement);
-  path = '/';
-  /** @type {string} The last displayed child. The next page starts after it. */
-  last = '';
+  /** The link to the current place. */
+  link = linkTo('/');
+  place = placeOf(this.link);
   /** @type {Shown | null} The displayed node. */
   shown = null;
-  /** Called after each attempt to load a node. */
-  onShown = () => {};
+  /** The number of the latest request for a node. Responses to earlier ones are ignored. */
+  lastRequest = 0;
+  /** Called whenever `shown` has changed. */
+  onChange = () => {};
 
   constructor() {
     this.form.addEventListener('submit', (event) => {
       event.preventDefault();
-      const path = this.field('path').value.replace(/(.)\/+$/, '$1');
-      if (linkTo(path) === location.hash) this.show('');
-      else location.hash = linkTo(path);
+      this.submit();
     });
-    find('#more', HTMLAnchorElement).addEventListener('click', (event) => {
-      event.preventDefault();
-      this.show(this.last);
-    });
+    find('#download', HTMLButtonElement).addEventListener('click', () => this.download());
     addEventListener('hashchange', () => this.follow());
+  }
+
+  /** Displays the place in the URL with which the page was opened. */
+  async start() {
+    await this.follow();
     // The URL fragment is not an element id, so the browser does not scroll to the tree by itself.
-    this.follow()?.then(() => find('#tree', HTMLElement).scrollIntoView({ behavior: 'instant' }));
+    if (location.hash.startsWith(TREE)) find('#tree', HTMLElement).scrollIntoView({ behavior: 'instant' });
   }
 
   /** @param {string} name */
@@ -81,36 +78,106 @@ class Tree {
     return find(`#place [name=${name}]`, HTMLInputElement);
   }
 
-  /** Loads the node named in the URL fragment, if any. */
-  follow() {
-    if (!location.hash.startsWith(TREE)) return undefined;
-    this.path = decodeURIComponent(location.hash.slice(TREE.length)) || '/';
-    this.field('path').value = this.path;
-    return this.show('');
+  /** Goes to the place in the form. A filter that is left over from the previous node is dropped. */
+  submit() {
+    const path = this.field('path').value.replace(/(.)\/+$/, '$1');
+    const filter = this.field('part').value;
+    const isLeftOver = path !== this.place.path && filter === this.place.filter;
+    const link = linkTo(path, isLeftOver ? '' : filter);
+    if (link === this.link) this.load();
+    else location.hash = link;
   }
 
-  /** @param {string} after */
-  async show(after) {
-    const { path } = this;
-    const request = { path, after, part: this.field('part').value, user: this.field('user').value };
+  /** Loads the place of the current history entry. An entry for another section remembers the place that the tree had then. */
+  async follow() {
+    const isNamed = location.hash.startsWith(TREE);
+    const link = isNamed ? location.hash : history.state ?? this.link;
+    history.replaceState(link, '');
+    if (link === this.link && !isNamed) return;
+
+    this.link = link;
+    this.place = placeOf(link);
+    this.field('path').value = this.place.path;
+    this.field('part').value = this.place.filter;
+    await this.load();
+  }
+
+  async load() {
+    const { path, filter, pageEnds } = this.place;
+    const number = ++this.lastRequest;
+    this.setShown(null, `Loading ${path}…`);
+    say(find('#problem', HTMLElement), '');
+
     /** @type {Shown | { problem: string }} */
-    const shown = await ask('node', request).catch((error) => ({ problem: String(error.message) }));
-    // The user may have navigated to another node during the request.
-    if (path !== this.path) return;
+    const shown = await this.ask({ path, part: filter, after: pageEnds.at(-1) ?? '' });
+    if (number !== this.lastRequest) return;
     say(find('#problem', HTMLElement), shown.problem ?? '');
-    find('#node', HTMLElement).hidden = shown.problem !== undefined;
-    if ('stat' in shown) this.fill(shown, after);
-    this.onShown();
+    find('#node', HTMLElement).hidden = !('stat' in shown);
+    if ('stat' in shown) this.fill(shown);
+    this.setShown('stat' in shown ? shown : null, '');
   }
 
-  /** @param {Shown} shown @param {string} after */
-  fill(shown, after) {
-    const { stat, data, acl, children, has_more: hasMore } = shown;
-    this.showAbove();
+  /**
+   * @param {Shown | null} shown
+   * @param {string} progress a message while a node is loading, or else empty
+   */
+  setShown(shown, progress) {
     this.shown = shown;
+    say(find('#loading', HTMLElement), progress);
+    // The previous node keeps its room meanwhile, so that the page does not jump.
+    find('#node', HTMLElement).inert = !shown;
+    this.onChange();
+  }
+
+  /**
+   * Reads a node with the credentials in the form.
+   * @template T
+   * @param {object} request
+   * @returns {Promise<T | { problem: string }>}
+   */
+  ask(request) {
+    return ask('node', { ...request, user: this.field('user').value }).catch((error) => ({ problem: String(error.message) }));
+  }
+
+  /** Saves all of the node's current data as a file. */
+  async download() {
+    const { path } = this.place;
+    /** @type {{ base64: string } | { problem: string }} */
+    const response = await this.ask({ path, download: true });
+    say(find('#problem', HTMLElement), 'problem' in response ? response.problem : '');
+    if ('problem' in response) return;
+
+    const bytes = Uint8Array.from(atob(response.base64), (letter) => letter.charCodeAt(0));
+    const link = make('a');
+    link.href = URL.createObjectURL(new Blob([bytes], { type: 'application/octet-stream' }));
+    link.download = path.slice(path.lastIndexOf('/') + 1) || 'root';
+    link.click();
+    URL.revokeObjectURL(link.href);
+  }
+
+  /** Marks the displayed node as possibly out of date, until it is loaded again. */
+  markStale() {
+    find('#stale', HTMLElement).hidden = false;
+    find('#recipe', HTMLElement).hidden = true;
+  }
+
+  /** @param {Shown} shown */
+  fill(shown) {
+    this.showAbove();
+    this.showChildren(shown);
+    this.showData(shown);
     showRecipe(shown);
+    find('#stale', HTMLElement).hidden = true;
+    if (shown.is_read_only) this.markStale();
+  }
+
+  /** @param {Shown} shown */
+  showChildren({ children, has_more: hasMore }) {
+    const { path, filter, pageEnds } = this.place;
     const body = find('#children tbody', HTMLElement);
-    find('#children', HTMLElement).hidden = !children.length;
+    const table = find('#children', HTMLElement);
+    table.hidden = !children.length;
+    table.parentElement?.scrollTo(0, 0);
     fill(body, children.map(({ name, stat: child }) => [
       { text: name, className: 'code', isHead: true },
       { text: known(child?.length, count), className: 'number' },
@@ -120,20 +187,31 @@ class Tree {
     ]));
     children.forEach(({ name }, at) => {
       const link = make('a', '', name);
-      link.href = linkTo(childOf(this.path, name));
+      link.href = linkTo(childOf(path, name));
       body.children[at]?.firstElementChild?.replaceChildren(link);
     });
-    this.last = children.at(-1)?.name ?? '';
-    const more = find('#more', HTMLElement);
-    more.hidden = !hasMore;
-    const place = after ? `after ${after}` : 'in name order';
-    say(more, `Next page (after ${this.last})`);
+
+    const previous = find('#previous', HTMLAnchorElement);
+    previous.hidden = !pageEnds.length;
+    previous.href = linkTo(path, filter, pageEnds.slice(0, -1));
+    const next = find('#more', HTMLAnchorElement);
+    next.hidden = !hasMore;
+    next.href = linkTo(path, filter, [...pageEnds, children.at(-1)?.name ?? '']);
+  }
+
+  /** @param {Shown} shown */
+  showData(shown) {
+    const { stat, data, acl, children } = shown;
+    const { filter, pageEnds } = this.place;
+    const matching = filter ? ` with "${filter}" in the name` : '';
+    const page = pageEnds.length ? ` after ${pageEnds.at(-1)}` : '';
     const json = parseJson(shown) && indentJson(data?.text ?? '');
-    const listed = children.length < stat.children ? `, showing ${children.length} ${place}` : '';
+    const listed = children.length < stat.children ? `, showing ${children.length}${matching + page || ' in name order'}` : '';
     const form = data && data.length < stat.length ? `, showing the first ${count(data.length)}` : json ? ', formatted as JSON' : '';
     const stored = data ? `${counted(stat.length, 'byte')} of data${form}` : 'No data';
     say(find('#summary', HTMLElement), `${counted(stat.children, 'child', 'children')}${listed}. ${stored}. As of ${date(Date.now())}.`);
     say(find('#data', HTMLElement), json ?? data?.text ?? dump(data?.hex ?? ''));
+    find('#download', HTMLElement).hidden = !stat.length;
     fill(find('#facts tbody', HTMLElement), [
       ['created', `${date(stat.ctime)}, zxid ${stat.czxid}`],
       ['modified', `${date(stat.mtime)}, zxid ${stat.mzxid}, version ${stat.version}`],
@@ -145,7 +223,8 @@ class Tree {
 
   /** Displays breadcrumb links from the root to the current node. */
   showAbove() {
-    const names = this.path === '/' ? [] : this.path.split('/').slice(1);
+    const { path } = this.place;
+    const names = path === '/' ? [] : path.split('/').slice(1);
     const links = names.map((name, at) => {
       const link = make('a', '', name);
       link.href = linkTo(`/${names.slice(0, at + 1).join('/')}`);

@@ -90,6 +90,12 @@ function ensembleHeadline(server, members, isAtTheEdge) {
   return { level: '', text: isWhole ? `${leads} All ${members.length} members are ${server.leader_serves ? 'serving' : 'up'}.` : leads };
 }
 
+/**
+ * Returns how `ringkeeper drain` names this server. Behind a path prefix, the page's address is not that of the admin port.
+ * @param {Member} here
+ */
+const drainTarget = ({ id }) => (location.pathname === '/' ? location.origin : id ?? 'HOST:PORT');
+
 /** The number of recent terms that get a note. */
 const TERM_NOTES_MAX = 4;
 
@@ -104,7 +110,7 @@ function remarks({ server, members }, recording) {
   const found = [];
   const here = members?.find((member) => member.is_here);
   if (members?.length && !here) found.push({ level: 'warn', text: 'This server is not in the member list.' });
-  if (here?.is_draining) found.push({ level: 'warn', text: `This server refuses clients until it restarts or you run "ringkeeper drain --undo ${location.origin}".` });
+  if (here?.is_draining) found.push({ level: 'warn', text: `This server refuses clients until it restarts or you run "ringkeeper drain --undo ${drainTarget(here)}".` });
   if (server?.mode === 'leader' && !server.leader_serves) found.push({ level: '', text: 'This server accepts no clients while it leads (leaderServes=no).' });
   const held = recording.at(recording.rows.length - 1, 'not_read') ?? 0;
   if (held) found.push({ level: 'warn', text: `${counted(held, 'connection is', 'connections are')} paused until the server has room for more requests.` });

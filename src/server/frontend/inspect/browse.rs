@@ -1,15 +1,17 @@
 //! Reads a node for the web page: its data, Stat, ACL, and one sorted page of its children.
 //!
 //! A query reads the node immediately and scans its children in slices. The children are therefore not a consistent
-//! snapshot: some may be added or removed between slices. The result is limited by [`DATA_LEN_MAX`],
-//! `PREVIEW_LEN_MAX` and [`CHILDREN_MAX`].
+//! snapshot: some may be added or removed between slices. The result is limited by `PREVIEW_LEN_MAX` and
+//! [`CHILDREN_MAX`]. Large data is shared with the tree instead of being copied.
 //!
 //! Invariant: ACLs are checked as for a client with exactly the query's identities. These include no IP address,
-//! because the page's users are not on the server's host.
+//! because the page's users are not on the server's host. A member without a leader answers only in read-only mode.
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use shared::channels::{ChildPreview, NodeQuery, NodeView};
+use status::roles::Mode;
 use tree::Data;
 use tree::code::Code;
 use tree::listing::ListingId;
@@ -18,8 +20,6 @@ use tree::tree::Tree;
 
 use crate::frontend::context::Context;
 
-/// Maximum bytes of data returned.
-pub const DATA_LEN_MAX: usize = 64 * 1024;
 /// Maximum number of children returned.
 pub const CHILDREN_MAX: usize = 200;
 /// Maximum bytes of data returned for each child.
@@ -97,17 +97,21 @@ pub(crate) struct Browsing<'q> {
 }
 
 impl<'q> Browsing<'q> {
-    /// Reads the node and starts listing its children.
+    /// Reads the node and starts listing its children. A member that serves no reads fails with `NotReadOnly`.
     pub fn begin(query: &'q NodeQuery, context: &Context) -> Result<Browsing<'q>, Code> {
+        if context.mode == Mode::Idle {
+            return Err(Code::NotReadOnly);
+        }
         tree::path::validate(&query.path).map_err(|_| Code::BadArguments)?;
         let mut tree = context.tree.borrow_mut();
         let schemes = &context.settings.schemes;
         let node = tree.readable(&query.path, &query.identities, schemes)?;
-        let data = node.data().map(|data| start_of(data, DATA_LEN_MAX));
+        let data = node.data().map(to_bytes);
         let (acl, stat) = tree.read_acl(&query.path, &query.identities, schemes)?;
         let view = NodeView {
             stat,
             data,
+            is_read_only: context.mode == Mode::ReadOnly,
             acl: acl.into_owned(),
             children: Vec::new(),
             has_more: false,
@@ -186,6 +190,13 @@ fn preview(tree: &Tree, schemes: &Schemes, query: &NodeQuery, name: Box<str>) ->
 
 fn child_path(query: &NodeQuery, name: &str) -> String {
     format!("{}/{name}", query.path.trim_end_matches('/'))
+}
+
+fn to_bytes(data: Data<'_>) -> Bytes {
+    match data {
+        Data::Slice(bytes) => Bytes::copy_from_slice(bytes),
+        Data::Shared(bytes) => bytes.clone(),
+    }
 }
 
 /// Copies at most the first `len_max` bytes of a node's data.
