@@ -1,4 +1,4 @@
-//! Drives a real browser over the DevTools protocol, to open a page, query it and send key presses.
+//! Drives a real browser over the DevTools protocol, to open a page, query it, and send key presses and clicks.
 //!
 //! Requests and responses are NUL-terminated JSON messages on two pipes, which the browser inherits as descriptors 3
 //! and 4.
@@ -77,7 +77,12 @@ impl Browser {
         self.call("Runtime.enable", json!({}));
         self.call("Log.enable", json!({}));
         self.call("Page.enable", json!({}));
+        self.navigate(url);
+    }
 
+    /// Waits until the page has loaded another document from `url`.
+    pub fn navigate(&mut self, url: &str) {
+        self.is_loaded = false;
         self.call("Page.navigate", json!({ "url": url }));
         while !self.is_loaded {
             let message = self.receive("the page");
@@ -176,6 +181,38 @@ impl Browser {
                 event["text"] = json!("\r");
             }
             self.call("Input.dispatchKeyEvent", event);
+        }
+    }
+
+    /// Clicks with the mouse on the middle of the first element that matches `selector`.
+    ///
+    /// # Panics
+    /// If there is no such element.
+    pub fn click(&mut self, selector: &str) {
+        self.click_repeatedly(selector, 1);
+    }
+
+    /// Like [`click`](Browser::click), but clicks twice on the same point.
+    pub fn double_click(&mut self, selector: &str) {
+        self.click_repeatedly(selector, 2);
+    }
+
+    fn click_repeatedly(&mut self, selector: &str, times: u32) {
+        // Instant scrolling also ends a smooth scroll, which would move the element away.
+        let mut event = self.value(&format!(
+            "(() => {{
+                const element = document.querySelector({selector:?});
+                element.scrollIntoView({{ behavior: 'instant', block: 'center' }});
+                const {{ x, y, width, height }} = element.getBoundingClientRect();
+                return {{ x: x + width / 2, y: y + height / 2, button: 'left' }};
+            }})()"
+        ));
+        for count in 1..=times {
+            event["clickCount"] = json!(count);
+            for kind in ["mousePressed", "mouseReleased"] {
+                event["type"] = json!(kind);
+                self.call("Input.dispatchMouseEvent", event.clone());
+            }
         }
     }
 

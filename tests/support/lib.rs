@@ -33,6 +33,7 @@ pub mod kind;
 pub mod namespace;
 pub mod needs;
 pub mod network;
+pub mod nginx;
 pub mod peers;
 pub mod proxied;
 pub mod proxy;

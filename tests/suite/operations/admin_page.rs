@@ -1,9 +1,13 @@
 //! The admin web page in a real browser: what it displays while members stop and start, and that user data never
 //! becomes markup.
 
+mod changes;
 mod charts;
+mod proxy;
 mod recipes;
 mod states;
+mod top;
+mod tree;
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -35,10 +39,12 @@ const NO_ERRORS: [&str; 0] = [];
 
 /// Prepares three members with admin ports. Their member lists include the client addresses.
 fn prepare_three() -> Ensemble {
+    prepare_three_with(ensemble::Settings::new())
+}
+
+fn prepare_three_with(settings: ensemble::Settings) -> Ensemble {
     // The load of a starting browser must not replace the leader.
-    let settings = ensemble::Settings::new()
-        .admin_port()
-        .line("ringkeeper.suspectAfterMs", 60_000);
+    let settings = settings.admin_port().line("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     list_client_ports(&mut ensemble);
     ensemble
@@ -124,6 +130,54 @@ fn start_one(settings: Settings) -> (Server, SocketAddr) {
 /// Opens the page in a browser. `hash` is the URL's fragment with its `#`, or empty.
 fn open(server: &Server, page: SocketAddr, hash: &str) -> Browser {
     Browser::open(&server.directory().join("browser"), &format!("http://{page}/{hash}"))
+}
+
+/// Returns the text of an element.
+fn text_of(browser: &mut Browser, selector: &str) -> String {
+    let text = browser.value(&format!("document.querySelector({selector:?}).textContent"));
+    text.as_str().expect("an element has text").to_owned()
+}
+
+/// Scrolls to a section until an expression is true. The page loads some sections only while they are visible.
+fn wait_in_section(browser: &mut Browser, section: &str, expression: &str) {
+    browser.wait_for(&format!(
+        "document.querySelector({section:?}).scrollIntoView({{ behavior: 'instant' }}), {expression}"
+    ));
+}
+
+/// Waits until the tree has loaded the znode `path`.
+fn wait_for_node(browser: &mut Browser, path: &str) {
+    let breadcrumbs = path.replace('/', " / ");
+    browser.wait_for(&format!(
+        "document.querySelector('#node:not([inert], [hidden]) #above')?.textContent === {:?}",
+        breadcrumbs.trim()
+    ));
+}
+
+/// Displays a znode by changing the URL.
+fn visit(browser: &mut Browser, path: &str) {
+    browser.value(&format!("location.hash = '#tree=' + {path:?}"));
+    wait_for_node(browser, path);
+}
+
+/// Delays the page's requests for znodes. Each adds a function to the array `held`, which sends the request and
+/// resolves after the page has received the response.
+fn hold_node_requests(browser: &mut Browser) {
+    browser.value(
+        "{
+            const send = fetch;
+            window.held = [];
+            window.fetch = (url, options) => {
+                if (!url.endsWith('/node')) return send(url, options);
+                return new Promise((respond) => held.push(async () => {
+                    const response = await send(url, options);
+                    const body = await response.json();
+                    respond(Object.assign(response, { json: async () => body }));
+                    await new Promise((done) => setTimeout(done));
+                }));
+            };
+        }",
+    );
 }
 
 /// Creates a znode that only this identity may read.
@@ -225,8 +279,10 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
          document.querySelector('#change').requestSubmit()",
     );
     browser.wait_for("document.querySelector('#children a')?.click(), location.hash === '#tree=/bob/child'");
-    browser.wait_for("document.querySelector('#above').textContent.includes('child')");
-    browser.wait_for("document.querySelector('#change [name=delete]').click(), location.hash === '#tree=/bob'");
+    wait_for_node(&mut browser, "/bob/child");
+    browser.click("#change [name=delete]");
+    browser.click("#change [name=confirm]");
+    wait_for_node(&mut browser, "/bob");
     browser.wait_for("document.querySelector('#summary').textContent.startsWith('0 children')");
     assert_eq!(browser.take_errors(), NO_ERRORS);
 }
@@ -326,10 +382,10 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
         );
     }
 
-    // The tree is loaded when it becomes visible.
-    browser.wait_for(
-        "document.querySelector('#tree').scrollIntoView({ behavior: 'instant' }), \
-         !document.querySelector('#node').hidden",
+    wait_in_section(
+        &mut browser,
+        "#tree",
+        "document.querySelector('#node:not([inert], [hidden])') !== null",
     );
 
     // The Tab key must reach every control from the top of the page. 40 presses are enough to pass them all.

@@ -3,20 +3,16 @@
 use std::thread;
 use std::time::Duration;
 
-use support::browser::Browser;
 use support::client::Session;
+use support::ensemble;
 use support::server::Settings;
 use support::wire::create_mode::{EPHEMERAL, EPHEMERAL_SEQUENTIAL, PERSISTENT};
 use support::wire::{self, ALL_PERMISSIONS, Writer, opcode, record};
 
 use super::states::wait_for_text;
-use super::{NO_ERRORS, open, request, start_one};
-
-/// Displays a child of the root.
-fn visit(browser: &mut Browser, name: &str) {
-    browser.value(&format!("location.hash = '#tree=/{name}'"));
-    wait_for_text(browser, "#above", &format!(" {name}$"));
-}
+use super::{
+    NO_ERRORS, open, prepare_three_with, request, start_one, text_of, visit, wait_for_headline, wait_for_node,
+};
 
 /// Creates a sequential znode `<prefix><marker>` for each marker, in one multi. The marker identifies the recipe.
 fn create_contender(session: &mut Session, prefix: &str, markers: &[&str], owner: &str) {
@@ -66,7 +62,7 @@ fn json_is_indented_without_changing_its_values() {
         session
             .create(&format!("/{name}"), stored.as_bytes(), PERSISTENT)
             .expect("the path is free");
-        visit(&mut browser, name);
+        visit(&mut browser, &format!("/{name}"));
         assert_eq!(browser.value("document.querySelector('#data').textContent"), shown);
         assert_eq!(
             browser.value("document.querySelector('#change textarea').value"),
@@ -92,7 +88,7 @@ fn a_lock_is_displayed_as_its_holders_and_waiters() {
         let markers = ["-lock-", "-__WRIT__", "__lock__"];
         create_contender(&mut session, &prefix, &markers, &format!("host{index}"));
     }
-    visit(&mut browser, "long");
+    visit(&mut browser, "/long");
     wait_for_text(
         &mut browser,
         "#recipe",
@@ -102,15 +98,15 @@ fn a_lock_is_displayed_as_its_holders_and_waiters() {
     for marker in ["-__READ__", "__rlock__", "-__WRIT__", "-__READ__"] {
         create_contender(&mut session, "/shared/a", &[marker], "owner");
     }
-    visit(&mut browser, "shared");
+    visit(&mut browser, "/shared");
     wait_for_text(&mut browser, "#recipe", r"Lock: 2 holders and 2 waiters\.");
 
     create_contender(&mut session, "/election/a", &["-lock-", "-latch-"], "owner");
-    visit(&mut browser, "election");
+    visit(&mut browser, "/election");
     wait_for_text(&mut browser, "#recipe", "Election: 1 leader and 0 candidates");
 
     create_contender(&mut session, "/queue/", &["block-"], "item");
-    visit(&mut browser, "queue");
+    visit(&mut browser, "/queue");
     assert_eq!(browser.value("document.querySelector('#recipe').hidden"), true);
     assert_eq!(browser.take_errors(), NO_ERRORS);
 }
@@ -164,4 +160,39 @@ fn a_service_is_displayed_as_the_instances_that_the_user_may_read() {
     let (status, answer) = request(page, &head, r#"{"path":"/web"}"#);
     assert_eq!(status, 200, "{answer}");
     assert!(!answer.contains("secret"), "{answer}");
+}
+
+/// Regression: a member without a leader displayed the last holder that it knew as the current one.
+#[test]
+#[ignore = "needs other programs"]
+fn a_member_without_a_leader_names_no_holder() {
+    let is_summarized = "document.querySelector('#recipe').checkVisibility()";
+    for is_read_only in [false, true] {
+        let mut ensemble = prepare_three_with(ensemble::Settings::new().line("readonlymode.enabled", is_read_only));
+        for index in 0..3 {
+            ensemble.spawn(index);
+        }
+        ensemble.wait_for_agreement();
+        let mut session = ensemble.session(0);
+        session.create("/lock", b"", PERSISTENT).expect("the path is free");
+        create_contender(&mut session, "/lock/a", &["-lock-"], "owner");
+        let mut browser = open(ensemble.member(0), ensemble.admin_address(0), "#tree=/lock");
+        wait_for_text(&mut browser, "#recipe", "1 holder");
+
+        ensemble.kill(1);
+        ensemble.kill(2);
+        let service = if is_read_only { "only reads" } else { "no clients" };
+        wait_for_headline(&mut browser, &["no leader", service]);
+        assert_eq!(browser.value(is_summarized), false);
+
+        browser.click("#place button");
+        if is_read_only {
+            wait_for_node(&mut browser, "/lock");
+            assert_eq!(browser.value("document.querySelector('#stale').hidden"), false);
+        } else {
+            browser.wait_for("document.querySelector('#node').hidden");
+            assert!(text_of(&mut browser, "#problem").starts_with("This server has no leader"));
+        }
+        assert_eq!(browser.value(is_summarized), false);
+    }
 }

@@ -7,12 +7,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 use support::browser::Browser;
 use support::client::Session;
+use support::ensemble;
 use support::http::get;
 use support::server::Settings;
+use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
 use super::charts::status;
-use super::{NO_ERRORS, SUPER_DIGEST, open, prepare_three, start_one, wait_for_headline};
+use super::{NO_ERRORS, SUPER_DIGEST, open, prepare_three, prepare_three_with, start_one, wait_for_headline};
 use crate::command_line::commands::ringkeeper;
 
 /// Waits until the text of an element matches a regular expression.
@@ -136,6 +138,33 @@ fn a_damaged_member_is_reported_until_it_has_healed() {
     wait_for_text(&mut browser, "#usage tbody", r"^1\t.*\t1\n2\t.*B of .*\t0\n");
 }
 
+/// Regression: only the leader's page reported a member that was not in sync.
+#[test]
+#[ignore = "needs root"]
+fn every_page_reports_a_member_that_is_not_in_sync() {
+    for whitelist in ["srvr", "srvr,mntr"] {
+        let settings = ensemble::Settings::new().disks_that_stall().line("syncLimit", 600);
+        let mut ensemble = prepare_three_with(settings.line("4lw.commands.whitelist", whitelist));
+        for index in 0..3 {
+            ensemble.spawn(index);
+        }
+        let leader = ensemble.wait_for_agreement();
+        let slow = (leader + 1) % 3;
+        let mut session = ensemble.session(leader);
+        let mut browser = open(ensemble.member(leader), ensemble.admin_address(leader), "");
+
+        let stall = ensemble.stall_disk(slow);
+        session.set("/", b"", ANY_VERSION).expect("two disks work");
+        for index in [leader, slow, (leader + 2) % 3] {
+            browser.navigate(&format!("http://{}/", ensemble.admin_address(index)));
+            wait_for_headline(&mut browser, &[&format!("Member {} is not in sync.", slow + 1)]);
+        }
+
+        drop(stall);
+        wait_for_headline(&mut browser, &["All 3 members are serving."]);
+    }
+}
+
 #[test]
 #[ignore = "needs other programs"]
 fn memory_disk_and_scrubbing_are_displayed() {
@@ -158,14 +187,14 @@ fn memory_disk_and_scrubbing_are_displayed() {
     assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
-/// Calls the page's `headline` function directly, because a real ensemble reaches these states slowly or leaves them
-/// quickly. Each state once had a false headline.
 /// The scripts that compute the headline.
 const HEADLINE_SCRIPT: &str = concat!(
     include_str!("../../../../src/admin/page/words.js"),
     include_str!("../../../../src/admin/page/verdict.js"),
 );
 
+/// Calls the page's `headline` function directly, because a real ensemble reaches these states slowly or leaves them
+/// quickly. Each state once had a false headline.
 #[test]
 #[ignore = "needs other programs"]
 fn the_headline_claims_only_what_is_known() {
