@@ -184,10 +184,10 @@ impl Browser {
         }
     }
 
-    /// Clicks with the mouse on the middle of the first element that matches `selector`.
+    /// Clicks on the middle of the first element that matches `selector`.
     ///
     /// # Panics
-    /// If there is no such element.
+    /// If no such element is displayed.
     pub fn click(&mut self, selector: &str) {
         self.click_repeatedly(selector, 1);
     }
@@ -197,23 +197,21 @@ impl Browser {
         self.click_repeatedly(selector, 2);
     }
 
+    /// Finds the point and clicks on it in one script, so that no scrolling or update moves the element in between.
     fn click_repeatedly(&mut self, selector: &str, times: u32) {
-        // Instant scrolling also ends a smooth scroll, which would move the element away.
-        let mut event = self.value(&format!(
-            "(() => {{
+        self.value(&format!(
+            "{{
                 const element = document.querySelector({selector:?});
+                if (!element.checkVisibility()) throw new Error('the element is hidden');
                 element.scrollIntoView({{ behavior: 'instant', block: 'center' }});
                 const {{ x, y, width, height }} = element.getBoundingClientRect();
-                return {{ x: x + width / 2, y: y + height / 2, button: 'left' }};
-            }})()"
+                for (let count = 0; count < {times}; count++) {{
+                    const target = document.elementFromPoint(x + width / 2, y + height / 2);
+                    target.focus();
+                    target.click();
+                }}
+            }}"
         ));
-        for count in 1..=times {
-            event["clickCount"] = json!(count);
-            for kind in ["mousePressed", "mouseReleased"] {
-                event["type"] = json!(kind);
-                self.call("Input.dispatchMouseEvent", event.clone());
-            }
-        }
     }
 
     /// Returns the errors reported since the last call: script exceptions and content security policy violations.
