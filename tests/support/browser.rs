@@ -1,4 +1,4 @@
-//! Drives a real browser over the DevTools protocol, to open a page, query it and send key presses.
+//! Drives a real browser over the DevTools protocol, to open a page, query it, and send key presses and clicks.
 //!
 //! Requests and responses are NUL-terminated JSON messages on two pipes, which the browser inherits as descriptors 3
 //! and 4.
@@ -77,7 +77,12 @@ impl Browser {
         self.call("Runtime.enable", json!({}));
         self.call("Log.enable", json!({}));
         self.call("Page.enable", json!({}));
+        self.navigate(url);
+    }
 
+    /// Waits until the page has loaded another document from `url`.
+    pub fn navigate(&mut self, url: &str) {
+        self.is_loaded = false;
         self.call("Page.navigate", json!({ "url": url }));
         while !self.is_loaded {
             let message = self.receive("the page");
@@ -177,6 +182,36 @@ impl Browser {
             }
             self.call("Input.dispatchKeyEvent", event);
         }
+    }
+
+    /// Clicks on the middle of the first element that matches `selector`.
+    ///
+    /// # Panics
+    /// If no such element is displayed.
+    pub fn click(&mut self, selector: &str) {
+        self.click_repeatedly(selector, 1);
+    }
+
+    /// Like [`click`](Browser::click), but clicks twice on the same point.
+    pub fn double_click(&mut self, selector: &str) {
+        self.click_repeatedly(selector, 2);
+    }
+
+    /// Finds the point and clicks on it in one script, so that no scrolling or update moves the element in between.
+    fn click_repeatedly(&mut self, selector: &str, times: u32) {
+        self.value(&format!(
+            "{{
+                const element = document.querySelector({selector:?});
+                if (!element.checkVisibility()) throw new Error('the element is hidden');
+                element.scrollIntoView({{ behavior: 'instant', block: 'center' }});
+                const {{ x, y, width, height }} = element.getBoundingClientRect();
+                for (let count = 0; count < {times}; count++) {{
+                    const target = document.elementFromPoint(x + width / 2, y + height / 2);
+                    target.focus();
+                    target.click();
+                }}
+            }}"
+        ));
     }
 
     /// Returns the errors reported since the last call: script exceptions and content security policy violations.
