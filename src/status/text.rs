@@ -55,7 +55,7 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
     } else {
         ""
     };
-    let mut notes = [draining, &lagging_members(status), &write_refusal(status)].concat();
+    let mut notes = [lagging_members(status).as_str(), draining, &write_refusal(status)].concat();
     if status.has_left_ensemble {
         notes += &format!("Warning: {LEFT_ENSEMBLE}\n");
     }
