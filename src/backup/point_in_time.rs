@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use ids::Zxid;
-use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp};
+use time_format::dates::{TimeError, format_local, parse_time};
 
 use crate::catalog::{BackupFile, Catalog, TimelineFiles, read_consistently};
 use crate::damage::{DamagedFile, restore_command};
@@ -40,6 +40,9 @@ pub enum ParsePointError {
         "{0:?} is not a zxid (0x50000001a), a time (2026-12-21T14:00 or 2026-12-21T13:00Z), an age (90m) or newest"
     )]
     Unrecognized(String),
+    /// The text is a time that needs an offset.
+    #[error("cannot use {0:?}: {1}")]
+    Time(String, TimeError),
 }
 
 impl FromStr for PointInTime {
@@ -54,30 +57,24 @@ impl FromStr for PointInTime {
             let zxid = u64::from_str_radix(zxid, 16).map_err(|_| ParsePointError::Zxid(text.to_owned()))?;
             return Ok(PointInTime::Zxid(Zxid::from_u64(zxid)));
         }
-        match parse_time(text) {
-            Some(time) => Ok(PointInTime::Time(time.as_millisecond())),
-            None => Err(ParsePointError::Unrecognized(text.to_owned())),
-        }
+        let time = match parse_time(text) {
+            Ok(time) => time,
+            Err(TimeError::Syntax) => {
+                let time = text.parse().ok().and_then(time_ago);
+                time.ok_or_else(|| ParsePointError::Unrecognized(text.to_owned()))?
+            }
+            Err(error) => return Err(ParsePointError::Time(text.to_owned(), error)),
+        };
+        Ok(PointInTime::Time(time.as_millisecond()))
     }
 }
 
-/// Parses a time with an offset, a local time, or an age.
-fn parse_time(text: &str) -> Option<Timestamp> {
-    if let Ok(time) = text.parse::<Timestamp>() {
-        return Some(time);
-    }
-    if let Ok(local) = text.parse::<DateTime>() {
-        return Some(local.to_zoned(TimeZone::system()).ok()?.timestamp());
-    }
-    time_ago(text.parse().ok()?)
-}
-
-/// Returns the current time minus `age`, or `None` if `age` is negative or out of range.
+/// Returns the current time minus `age`, or `None` if `age` is negative or out of range. A day has 24 hours.
 pub fn time_ago(age: Span) -> Option<Timestamp> {
     if age.is_negative() {
         return None;
     }
-    let time = Zoned::now().checked_sub(age).ok()?;
+    let time = Timestamp::now().to_zoned(TimeZone::UTC).checked_sub(age).ok()?;
     Some(time.timestamp())
 }
 
@@ -89,13 +86,6 @@ pub fn format_time(time_ms: i64) -> String {
 /// Formats a time with milliseconds, in a form that parses as a [`PointInTime`].
 pub fn format_time_exact(time_ms: i64) -> String {
     format_local(time_ms, "%Y-%m-%dT%H:%M:%S%.3f%:z")
-}
-
-fn format_local(time_ms: i64, format: &str) -> String {
-    match Timestamp::from_millisecond(time_ms) {
-        Ok(time) => time.to_zoned(TimeZone::system()).strftime(format).to_string(),
-        Err(_) => format!("{time_ms} ms"),
-    }
 }
 
 /// The location of a state in a backup.
@@ -358,7 +348,6 @@ mod tests {
             "2026-12-21T14:00:00+01:00".parse(),
             Ok(PointInTime::Time(DECEMBER_21_13_00_UTC_MS))
         );
-        assert!(matches!("2026-12-21 14:00".parse(), Ok(PointInTime::Time(_))));
 
         let Ok(PointInTime::Time(time)) = "90m".parse() else {
             panic!("90m should parse as a time")

@@ -1,4 +1,4 @@
-//! Times as text: the dates that Ringkeeper prints, and the durations that users type.
+//! Times as text: the dates that Ringkeeper prints, and the dates and durations that users type.
 
 pub mod dates;
 pub mod duration;

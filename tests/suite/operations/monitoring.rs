@@ -369,7 +369,7 @@ impl ZonedServer {
 #[test]
 #[ignore = "needs other programs"]
 fn dates_follow_tz_as_javas_do() {
-    for tz in ["Asia/Kolkata", ":/etc/localtime", "GMT-2"] {
+    for tz in ["Asia/Kolkata", ":Europe/Berlin", "UTC-3"] {
         let zookeeper = ZonedServer::start(&Kind::ZooKeeper395, tz);
         let ours = ZonedServer::start(&under_test(), tz);
         let (zone, minutes) = zookeeper.zone_and_minutes();

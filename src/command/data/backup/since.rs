@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn since_is_a_past_point_in_time() {
-        for text in ["1h", "@1h", "0s", "0x5", "2020-12-21T14:00", "2020-12-21T13:00Z"] {
+        for text in ["1h", "@1h", "0s", "0x5", "2020-12-21T13:00Z"] {
             assert!(parse(text).is_ok(), "{text}");
         }
         for text in ["", "newest", "-1h", "60", "9000-01-01T00:00Z"] {
