@@ -30,6 +30,8 @@ pub(super) const DAMAGED: &str = "damaged";
 pub(super) const TIMELINE_NAME: &str = "%Y%m%dT%H%M%SZ";
 const MAGIC: &str = "ringkeeper-backup";
 const VERSION: u32 = 1;
+/// The maximum size of a manifest, in bytes. That is enough for about 100,000 timelines, or three times as many files.
+const LEN_MAX: u64 = 32 << 20;
 
 /// The records of all timelines, by name.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -85,17 +87,23 @@ pub(super) enum ManifestError {
 impl Manifest {
     /// Reads the manifest of a backup directory. Returns `None` if there is none.
     pub fn read(dir: &Path) -> Result<Option<Manifest>, ManifestError> {
-        match fs::read(dir.join(FILE)) {
+        match user_file::read(&dir.join(FILE), LEN_MAX) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             bytes => Manifest::decode(&bytes?).map(Some),
         }
     }
 
-    /// Replaces the manifest atomically and durably.
+    /// Replaces the manifest atomically and durably. Refuses one that is too long to be read again.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
+        let text = self.encode();
+        if text.len() as u64 > LEN_MAX {
+            let problem = format!("the manifest would exceed {LEN_MAX} bytes; set --keep, or use a new directory");
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
+        }
+
         let next = dir.join(format!("{FILE}.next"));
         let mut file = private::create_file(&next)?;
-        file.write_all(self.encode().as_bytes())?;
+        file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(next, dir.join(FILE))?;
         private::sync_dir(dir)
@@ -226,6 +234,18 @@ mod tests {
                 Err(error) => assert!(matches!(error, ManifestError::Damaged(_)), "{error}"),
             }
         }
+    }
+
+    #[test]
+    fn a_manifest_that_could_not_be_read_again_is_not_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let manifest = with_log("log.5");
+        manifest.write(dir.path()).unwrap();
+
+        let too_long = with_log(&"x".repeat(LEN_MAX as usize));
+        let error = too_long.write(dir.path()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
+        assert_eq!(Manifest::read(dir.path()).unwrap(), Some(manifest));
     }
 
     #[test]
