@@ -50,7 +50,7 @@ pub struct Config {
     connect_timeout: Option<Duration>,
     retry_policy: RetryPolicy,
     tls: Option<Tls>,
-    default_acl: Vec<Acl<'static>>,
+    default_acl: Option<Vec<Acl<'static>>>,
     follows_members: bool,
 }
 
@@ -114,10 +114,11 @@ impl Config {
         self
     }
 
-    /// Sets the ACL of the znodes that the client and its recipes create. The default allows everything to everyone.
+    /// Sets the ACL of the znodes that the client and its recipes create. Without it, the client allows everything
+    /// to everyone, and a recipe copies the ACL of its root znode.
     pub fn default_acl(self, acl: impl Into<Vec<Acl<'static>>>) -> Config {
         Config {
-            default_acl: acl.into(),
+            default_acl: Some(acl.into()),
             ..self
         }
     }
@@ -153,7 +154,9 @@ impl Config {
             clock: None,
         };
         let client = sockets::client_with(self.target.servers, self.session, options);
-        client.set_default_acl(self.default_acl);
+        if let Some(acl) = self.default_acl {
+            client.set_default_acl(acl);
+        }
         client.with_retry_policy(self.retry_policy)
     }
 }
@@ -166,7 +169,7 @@ impl From<ConnectString> for Config {
             connect_timeout: Some(CONNECT_TIMEOUT),
             retry_policy: RetryPolicy::default(),
             tls: None,
-            default_acl: vec![Acl::open()],
+            default_acl: None,
             follows_members: false,
         }
     }

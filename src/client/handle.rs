@@ -70,6 +70,8 @@ pub struct Client {
     retry_policy: Arc<RetryPolicy>,
     /// The only session in which this handle sends requests, if it is bound to one.
     bound_session: Option<i64>,
+    /// The ACL of the znodes that this handle creates, instead of the session's default.
+    acl: Option<Arc<[Acl<'static>]>>,
     /// Keeps the session open. When the last clone is dropped, the channel closes and the driver closes the session.
     /// `None` in a handle that does not keep the session open, such as that of a background task.
     _in_use: Option<Arc<oneshot::Sender<()>>>,
@@ -147,12 +149,12 @@ impl Client {
 
     /// Sets the ACL of the znodes that this client and its recipes create.
     pub fn set_default_acl(&self, acl: Vec<Acl<'static>>) {
-        self.shared.lock().default_acl = acl;
+        self.shared.lock().default_acl = Some(acl);
     }
 
     /// Returns the ACL of the znodes that this client creates.
     pub fn default_acl(&self) -> Vec<Acl<'static>> {
-        self.shared.lock().default_acl.clone()
+        self.chosen_acl().unwrap_or_else(|| vec![Acl::open()])
     }
 
     /// Replaces the server list. Reconnects to another server if that is needed to keep clients evenly distributed.
@@ -192,6 +194,7 @@ impl Client {
             waits_since: now,
             retry_policy: Arc::default(),
             bound_session: None,
+            acl: None,
             _in_use: None,
         }
     }
@@ -222,6 +225,22 @@ impl Client {
         Client {
             bound_session: Some(session),
             ..self.clone()
+        }
+    }
+
+    /// Returns a handle to the same session that creates znodes with `acl`.
+    pub fn with_acl(&self, acl: Vec<Acl<'static>>) -> Client {
+        Client {
+            acl: Some(acl.into()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the ACL that was chosen for the new znodes of this handle or its session, if there is one.
+    pub fn chosen_acl(&self) -> Option<Vec<Acl<'static>>> {
+        match &self.acl {
+            Some(acl) => Some(acl.to_vec()),
+            None => self.shared.lock().default_acl.clone(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Makes stored data safe to show on a terminal, where control characters could move the cursor, hide text or set the
-//! clipboard. Output to a pipe or a file is never changed.
+//! clipboard. Output to a pipe or a file is changed only in the fields of a listing, where a line break would forge a
+//! row.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -20,6 +21,19 @@ pub fn escape(data: &[u8]) -> String {
         }
         for byte in chunk.invalid() {
             push_hex(&mut escaped, (*byte).into());
+        }
+    }
+    escaped
+}
+
+/// Escapes a name or value for one field of a listing. Unlike [`escape`], it also replaces tabs and all line breaks.
+pub fn escape_field(data: impl AsRef<[u8]>) -> String {
+    let mut escaped = String::new();
+    for character in escape(data.as_ref()).chars() {
+        match character {
+            '\u{2028}' | '\u{2029}' => escaped.extend(character.escape_unicode()),
+            _ if character.is_control() => push_hex(&mut escaped, character.into()),
+            _ => escaped.push(character),
         }
     }
     escaped
@@ -46,5 +60,11 @@ mod tests {
     fn only_text_tabs_and_line_endings_are_kept() {
         assert_eq!(escape("é\ta\r\nb\n".as_bytes()), "é\ta\r\nb\n");
         assert_eq!(escape(b"\x1b[2J\rx\x07\x9b\xc2\x9b"), r"\x1b[2J\x0dx\x07\x9b\x9b");
+    }
+
+    #[test]
+    fn a_field_stays_in_its_row_and_column() {
+        assert_eq!(escape_field("é\ta\r\n\u{2028}"), r"é\x09a\x0d\x0a\u{2028}");
+        assert_eq!(escape_field(b"\x1b\xff"), r"\x1b\xff");
     }
 }

@@ -28,6 +28,7 @@ use client::znodes::{CreateMode, delete};
 use ids::Millis;
 use tree::code::Code;
 
+use crate::acl::creator_below;
 use crate::ephemerals::{Cleanup, Ephemerals, random_uuid};
 use crate::paths::{child, validate};
 use crate::reads::{NO_WATCH, SET_WATCH};
@@ -245,7 +246,8 @@ impl DoubleBarrier {
     ) -> Result<bool, ClientError> {
         let ready = self.ready_path();
         attempts.check_limit()?;
-        let created = match self.client.create(&ready, &[], CreateMode::Persistent).await {
+        let creator = creator_below(&self.client, &self.path).await?;
+        let created = match creator.create(&ready, &[], CreateMode::Persistent).await {
             Ok((_, stat)) => stat.czxid,
             Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
                 return Err(ClientError::refused(code, &ready));

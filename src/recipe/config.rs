@@ -13,6 +13,7 @@ use client::znodes::{CreateMode, MultiError, Znode, parent};
 use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
 use tree::code::Code;
 
+use crate::acl::inherit;
 use crate::cache::{ROUNDS_MAX, Snapshot};
 use crate::paths::{child, or_root, validate, without_outer_slashes};
 use crate::reads::NO_WATCH;
@@ -159,6 +160,11 @@ pub async fn write(
         if client.exists(root, NO_WATCH).await?.is_none() {
             let create_root = client.create_op(root.to_owned(), &[], CreateMode::Persistent);
             plan.ops.insert(0, create_root);
+        } else if plan.ops.iter().any(|op| matches!(op, MultiOp::Create(_))) {
+            let Some(creator) = inherit(client, root).await? else {
+                continue;
+            };
+            plan.use_acl_of(&creator);
         }
 
         match client.multi(plan.ops).await {
@@ -207,6 +213,15 @@ impl<'a> Plan<'a> {
             for path in paths {
                 self.create_ancestors(&path);
                 self.put(&path, value.as_bytes());
+            }
+        }
+    }
+
+    /// Gives the new znodes the ACL with which `creator` creates znodes.
+    fn use_acl_of(&mut self, creator: &Client) {
+        for op in &mut self.ops {
+            if let MultiOp::Create(request) = op {
+                request.acl = Some(creator.default_acl());
             }
         }
     }

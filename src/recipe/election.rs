@@ -23,6 +23,8 @@ pub use candidate::{Election, Leadership};
 pub struct Participant {
     /// The name that the client gave itself.
     pub owner: String,
+    /// The data of its znode, of which `owner` is the text.
+    pub data: Vec<u8>,
     /// Whether it holds the lock, instead of waiting for it.
     pub is_holder: bool,
     /// Whether it asked for a shared lock.
@@ -58,6 +60,7 @@ impl Participant {
     fn exclusive_holder(znode: &Znode) -> Participant {
         Participant {
             owner: String::from_utf8_lossy(&znode.data).into_owned(),
+            data: znode.data.clone(),
             is_holder: true,
             is_shared: false,
             session: znode.stat.ephemeral_owner,

@@ -15,6 +15,7 @@ use client::znodes::{CreateMode, MultiError, OpOutcome, delete, parent};
 use futures_lite::future;
 use tree::code::Code;
 
+use crate::acl::{creator_below, inherit_or_create, transient_parent_mode};
 use crate::paths::{child, or_root, validate};
 use crate::reads::NO_WATCH;
 
@@ -163,13 +164,14 @@ impl Ephemerals {
         };
         let mut attempts = Attempts::default();
         while client.connected().await? == session {
+            let creator = creator_below(client, dir).await?;
             let ops = prefixes
                 .iter()
-                .map(|prefix| client.create_op(prefix.as_str(), data, CreateMode::EphemeralSequential));
+                .map(|prefix| creator.create_op(prefix.as_str(), data, CreateMode::EphemeralSequential));
             match client.bound_to(session).multi(ops.collect()).await {
                 Ok((outcomes, czxid)) => return Ok(Some(ephemerals(created_paths(outcomes), czxid))),
                 Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                    client.ensure(dir, CreateMode::Persistent).await?;
+                    creator.ensure(dir, CreateMode::Persistent).await?;
                 }
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, dir)),
                 Err(MultiError::SessionLost) => {}
@@ -209,18 +211,19 @@ impl Ephemerals {
         let mut must_replace = false;
         let mut attempts = Attempts::default();
         while client.connected().await? == session {
+            let creator = inherit_or_create(client, parent(path), transient_parent_mode(client)).await?;
             let mut ops = Vec::new();
             if must_replace {
                 // Delete the old znode, so that watchers see that it was replaced.
                 ops.push(delete(path));
                 must_replace = false;
             }
-            ops.push(client.create_op(path, data, CreateMode::Ephemeral));
+            ops.push(creator.create_op(path, data, CreateMode::Ephemeral));
 
             match client.bound_to(session).multi(ops).await {
                 Ok((_outcomes, czxid)) => return Ok(Some(ephemerals(czxid))),
                 Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
-                    client.ensure(parent(path), CreateMode::Container).await?;
+                    creator.ensure(parent(path), transient_parent_mode(&creator)).await?;
                 }
                 Err(MultiError::Refused { code, .. }) if code != Code::NodeExists.to_i32() => {
                     return Err(ClientError::refused(code, path));
@@ -263,12 +266,13 @@ impl Ephemerals {
         };
         let mut attempts = Attempts::default();
         while client.connected().await? == session {
-            let bound = client.bound_to(session);
+            let creator = creator_below(client, parent(path)).await?;
+            let bound = creator.bound_to(session);
             match bound.create(path, data.as_bytes(), CreateMode::Ephemeral).await {
                 Ok((_, stat)) => return Ok(Some(ephemerals(stat.czxid))),
                 Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => return Ok(None),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
-                    client.ensure(parent(path), CreateMode::Persistent).await?;
+                    creator.ensure(parent(path), CreateMode::Persistent).await?;
                 }
                 Err(Failure::Code(code)) => return Err(ClientError::refused(code, path)),
                 Err(Failure::SessionLost) => {}

@@ -13,6 +13,10 @@ use serde_json::{Value, json};
 
 /// The maximum weight. It is limited because each unit of weight uses memory.
 pub const WEIGHT_MAX: u32 = 1000;
+/// The maximum length of a URI, in bytes. HTTP servers accept far less.
+const URI_LEN_MAX: usize = 64 << 10;
+/// The characters of an address other than letters and digits. None of them ends a value in a configuration file.
+const ADDRESS_PUNCTUATION: &str = ".-_:%/[]";
 
 /// A service instance. The field names and their order are Curator's.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
@@ -143,8 +147,44 @@ impl Instance {
     /// `{"weight": N}`.
     ///
     /// # Errors
-    /// If the data is not in a known format.
+    /// If the data is not in a known format, or the instance is [invalid](Instance::validate).
     pub fn read(id: &str, data: &[u8]) -> Result<Instance, String> {
+        let instance = Instance::decode(id, data)?;
+        instance.validate()?;
+        Ok(instance)
+    }
+
+    /// Checks the address and the URI, which clients print in lists and write into configuration files.
+    ///
+    /// # Errors
+    /// If the address has a character that no host name or IP address has, or the URI has white space, a control
+    /// character, or more than 64 KiB.
+    pub fn validate(&self) -> Result<(), String> {
+        let address = self.address.as_deref().unwrap_or_default();
+        let is_of_address = |character: char| character.is_alphanumeric() || ADDRESS_PUNCTUATION.contains(character);
+        if let Some(character) = address.chars().find(|character| !is_of_address(*character)) {
+            return Err(format!(
+                "its address contains {character:?}; use a host name or an IP address"
+            ));
+        }
+
+        // A template can repeat a long variable many times, so the URI is checked before it is built.
+        let mut uri_len = 0;
+        for part in self.uri_spec.iter().flat_map(|spec| &spec.parts) {
+            let text = self.text_of(part);
+            uri_len += text.len();
+            if uri_len > URI_LEN_MAX {
+                return Err(format!("its URI is longer than {URI_LEN_MAX} bytes"));
+            }
+            let ends_uri = |character: &char| character.is_whitespace() || character.is_control();
+            if let Some(character) = text.chars().find(ends_uri) {
+                return Err(format!("its URI contains {character:?}; remove or percent-encode it"));
+            }
+        }
+        Ok(())
+    }
+
+    fn decode(id: &str, data: &[u8]) -> Result<Instance, String> {
         if let Some(instance) = Instance::read_serverset(id, data) {
             return Ok(instance);
         }
@@ -218,14 +258,15 @@ impl Instance {
         let Some(spec) = &self.uri_spec else {
             return Some(format!("{}://{}", self.scheme(), self.address()?));
         };
-        let text = |part: &Part| {
-            if part.variable {
-                self.variable(&part.value)
-            } else {
-                part.value.clone()
-            }
-        };
-        Some(spec.parts.iter().map(text).collect())
+        Some(spec.parts.iter().map(|part| self.text_of(part)).collect())
+    }
+
+    fn text_of(&self, part: &Part) -> String {
+        if part.variable {
+            self.variable(&part.value)
+        } else {
+            part.value.clone()
+        }
     }
 
     fn scheme(&self) -> &'static str {
@@ -320,6 +361,24 @@ mod tests {
         assert_eq!(String::from_utf8(instance.to_json()).unwrap(), CURATOR);
         assert_eq!(instance.uri().as_deref(), Some("http://10.0.0.1:8080"));
         assert_eq!(instance.uri_spec, Some(UriSpec::parse("{scheme}://{address}:{port}")));
+    }
+
+    #[test]
+    fn an_address_or_uri_that_could_end_a_value_is_invalid() {
+        let is_valid = |json: Value| Instance::read("x", json.to_string().as_bytes()).is_ok();
+        for address in ["web-1.example", "my_host", "10.0.0.1", "fe80::1%eth0", "bücher.example"] {
+            assert!(is_valid(json!({ "address": address })), "{address}");
+        }
+        for address in ["a\nb", "a b", "a;b", "a}", "a\"", "a#", "$a", "a\u{1b}", "a\u{2028}"] {
+            assert!(!is_valid(json!({ "address": address })), "{address:?}");
+            assert!(!is_valid(json!({ "host": address, "port": 1 })), "{address:?}");
+        }
+
+        let with_uri = |uri: &str| json!({ "address": "a", "name": "b\nc", "uriSpec": UriSpec::parse(uri) });
+        assert!(is_valid(with_uri("http://{address}/?a=b;c")));
+        assert!(!is_valid(with_uri("http://{address}/\n")));
+        assert!(!is_valid(with_uri("http://{address}/{name}")));
+        assert!(!is_valid(with_uri(&"{address}".repeat(URI_LEN_MAX + 1))));
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! Coordination recipes built on znodes. They use the layouts of Curator and kazoo, so that they interoperate with
 //! both.
 //!
+//! A recipe's new znodes get the ACL of the znode at its path, unless the client has a
+//! [default ACL](client::Config::default_acl).
+//!
 //! A recipe runs on a [`client::Client`], and fails with a [`client::ClientError`]. [`Cache`], [`Election`] and
 //! [`Registration`] run in the background, and recover from outages by themselves. This example uses a [`Lock`]:
 //!
@@ -12,6 +15,7 @@
 // A recipe reads the tree, and reads it again after each event or state change. `ephemerals` manages the znodes through
 // which a process takes part in a recipe.
 
+mod acl;
 mod aliases;
 mod background;
 pub mod barrier;

@@ -12,6 +12,7 @@ use client::handle::{Attempts, Client};
 use client::znodes::{CreateMode, MultiError, OpOutcome, delete};
 use proto::record::MultiOp;
 
+use crate::acl::inherit;
 use crate::ephemerals::random_uuid;
 use crate::paths::{child, or_root, validate};
 use crate::reads::NO_WATCH;
@@ -77,6 +78,18 @@ impl ExactlyOnce {
     /// # Errors
     /// See [`OnceError`].
     pub async fn commit(&mut self, ops: &[MultiOp<'_>]) -> Result<Option<Vec<OpOutcome>>, OnceError> {
+        // If `dir` is missing, the transaction either creates it or fails.
+        let creator = inherit(&self.client, &self.dir).await?;
+        let creator = creator.unwrap_or_else(|| self.client.clone());
+        self.commit_as(&creator, ops).await
+    }
+
+    /// Like [`commit`](ExactlyOnce::commit), and gives the marker the ACL of `creator`.
+    pub(crate) async fn commit_as(
+        &mut self,
+        creator: &Client,
+        ops: &[MultiOp<'_>],
+    ) -> Result<Option<Vec<OpOutcome>>, OnceError> {
         validate(or_root(&self.dir))?;
         let marker = child(&self.dir, &format!("_c_{}", random_uuid(&self.client)));
         let mut session = self.client.connected().await?;
@@ -85,7 +98,7 @@ impl ExactlyOnce {
             // The marker of an earlier session is deleted with that session.
             let previous = self.marker.take_if(|previous| previous.session == session);
             let mut all_ops = ops.to_vec();
-            all_ops.push(self.client.create_op(marker.as_str(), &[], CreateMode::Ephemeral));
+            all_ops.push(creator.create_op(marker.as_str(), &[], CreateMode::Ephemeral));
             if let Some(previous) = &previous {
                 all_ops.push(delete(previous.path.as_str()));
             }

@@ -17,6 +17,7 @@ use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;
 
+use crate::acl::creator_below;
 use crate::ephemerals::{Ephemerals, Ownership, sequence_number};
 use crate::once::{ExactlyOnce, OnceError};
 use crate::paths::{child, or_root};
@@ -141,14 +142,12 @@ impl Queue {
         let priority = priority.min(PRIORITY_MAX);
         let path = format!("{entries}/{ENTRY}{priority:0PRIORITY_DIGITS$}-");
         let mode = CreateMode::PersistentSequential;
-        let creates = items
-            .iter()
-            .map(|item| self.client.create_op(path.as_str(), item, mode));
-        let ops: Vec<_> = creates.collect();
-
         let mut has_caught_up = false;
         loop {
-            match self.once.commit(&ops).await {
+            let creator = creator_below(&self.client, &self.path).await?;
+            let creates = items.iter().map(|item| creator.create_op(path.as_str(), item, mode));
+            let ops: Vec<_> = creates.collect();
+            match self.once.commit_as(&creator, &ops).await {
                 Ok(_) => return Ok(()),
                 Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => self.create_parents().await?,
                 // The sequence counter is behind the existing entries, as in a copy of the queue.
@@ -180,8 +179,9 @@ impl Queue {
     }
 
     async fn create_parents(&self) -> Result<(), ClientError> {
-        self.client.ensure(&self.entries_path(), CreateMode::Persistent).await?;
-        self.client.ensure(&self.claims_path(), CreateMode::Persistent).await
+        let creator = creator_below(&self.client, &self.path).await?;
+        creator.ensure(&self.entries_path(), CreateMode::Persistent).await?;
+        creator.ensure(&self.claims_path(), CreateMode::Persistent).await
     }
 
     /// Lists all entries, in the order in which they are taken.
@@ -272,7 +272,8 @@ impl Queue {
         let name = &wanted.name;
         let entry_path = format!("{}/{name}", self.entries_path());
         let claim_path = format!("{}/{name}", self.claims_path());
-        let Some(taken) = Ephemerals::claim(claimant, &claim_path, &self.owner).await? else {
+        let creator = creator_below(claimant, &self.path).await?;
+        let Some(taken) = Ephemerals::claim(&creator, &claim_path, &self.owner).await? else {
             return Ok(None);
         };
         let Some(node) = claimant.get(&entry_path, NO_WATCH).await? else {

@@ -14,6 +14,7 @@ use client::error::ClientError;
 use client::handle::{Attempts, Client};
 use ids::Millis;
 
+use crate::acl::creator_below;
 use crate::contended::{try_create, try_set};
 use crate::ephemerals::Ephemerals;
 use crate::guard::LockGuard;
@@ -99,11 +100,13 @@ impl Semaphore {
     /// The same as [`lock`](Semaphore::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn acquire(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         validate(&self.path)?;
-        let semaphore = Semaphore {
+        let mut semaphore = Semaphore {
             client: waiting(&self.client, deadline),
             ..self.clone()
         };
-        Box::pin(semaphore.take_lease(deadline)).await
+        let paths = Box::pin(semaphore.prepare()).await?;
+        semaphore.client = creator_below(&semaphore.client, &self.path).await?;
+        Box::pin(semaphore.take_lease(paths, deadline)).await
     }
 
     /// Returns the paths of the layout. For kazoo's, it first stores or verifies the number of leases.
@@ -130,8 +133,7 @@ impl Semaphore {
     }
 
     /// Takes a lease under the internal lock, and starts over if the session ends meanwhile.
-    async fn take_lease(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
-        let paths = self.prepare().await?;
+    async fn take_lease(&self, paths: Paths, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let lock = Lock::new(&self.client, &paths.lock, Mode::Exclusive, &self.owner);
         loop {
             let Some(internal_lock) = lock.acquire(deadline).await? else {
@@ -209,7 +211,7 @@ impl Semaphore {
                 }
                 Some(node) => {
                     let found = String::from_utf8_lossy(&node.data);
-                    let problem = format!("the semaphore has {found} leases, not {wanted}");
+                    let problem = format!("the semaphore has {} leases, not {wanted}", found.escape_debug());
                     return Err(ClientError::invalid_data(&self.path, problem));
                 }
                 None => try_create(&self.client, &self.path, wanted.as_bytes(), &mut attempts).await?,

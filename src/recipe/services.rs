@@ -22,7 +22,7 @@ const TURN_ATTEMPTS_MAX: usize = 100;
 pub struct ServiceListing {
     /// The instances, by znode name.
     pub instances: BTreeMap<String, Instance>,
-    /// The znodes that could not be decoded, each with the reason.
+    /// The znodes that are not valid instances, each with the reason.
     pub unreadable: BTreeMap<String, String>,
     /// The znodes without data. Below a base path, these are the services.
     pub services: Vec<String>,
@@ -40,12 +40,18 @@ pub async fn list(client: &Client, path: &str, watch: bool) -> Result<ServiceLis
 /// Registers `instance` below the znode `service`, under its id, until the result is dropped.
 ///
 /// # Errors
-/// If the id is not a znode name, and as for [`Registration::start`].
+/// If the id is not a znode name, if the instance is [invalid](Instance::validate), and as for [`Registration::start`].
 pub async fn register(client: &Client, service: &str, instance: &Instance) -> Result<Registration, ClientError> {
     validate(service)?;
     if instance.id.contains('/') {
         let problem = format!("remove the slash from the instance id {:?}", instance.id);
         return Err(ClientError::invalid_data(service, problem));
+    }
+    if let Err(problem) = instance.validate() {
+        return Err(ClientError::invalid_data(
+            service,
+            format!("the instance is invalid: {problem}"),
+        ));
     }
     Registration::start(client, &child(service, &instance.id), &instance.to_json()).await
 }

@@ -3,9 +3,11 @@
 //! Invariant: all clients use the same number of locks, which is stored in the parent's data. With a different number,
 //! a key would map to a different lock. The number can change only if the parent is deleted.
 
+use client::CreateMode;
 use client::error::ClientError;
 use client::handle::{Attempts, Client};
 
+use crate::acl::creator_below;
 use crate::contended::{try_create, try_set};
 use crate::paths::child;
 use crate::reads::NO_WATCH;
@@ -13,11 +15,25 @@ use crate::reads::NO_WATCH;
 /// The maximum number of locks under one parent.
 pub const STRIPES_MAX: i64 = 100_000;
 
-/// Returns the path of the lock for `key`, which is one of `count` locks below `root`.
+/// Returns the path of the lock for `key`, which is one of `count` locks below `root`. It creates the lock's
+/// znode, so that the lock gets the ACL of `root`.
 ///
 /// # Errors
 /// If `count` is 0, `root` has a different number of locks, or the server rejects a request.
 pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Result<String, ClientError> {
+    let path = stripe_path(client, root, count, key).await?;
+    if client.exists(&path, NO_WATCH).await?.is_none() {
+        let creator = creator_below(client, root).await?;
+        creator.ensure(&path, CreateMode::Persistent).await?;
+    }
+    Ok(path)
+}
+
+/// Like [`stripe`], for a client that only inspects the lock, and may not be allowed to create it.
+///
+/// # Errors
+/// The same as [`stripe`].
+pub async fn stripe_path(client: &Client, root: &str, count: u32, key: &str) -> Result<String, ClientError> {
     if count == 0 {
         return Err(ClientError::invalid_data(root, "cannot have 0 stripes; use at least 1"));
     }

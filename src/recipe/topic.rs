@@ -12,6 +12,7 @@
 
 mod bookmark;
 mod offsets;
+mod retention;
 
 use client::core::{Failure, State};
 use client::error::ClientError;
@@ -21,6 +22,7 @@ use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;
 
+use crate::acl::creator_below;
 use crate::ephemerals::{Ephemerals, sequence_number};
 use crate::lock::{Lock, Mode};
 use crate::once::{ExactlyOnce, OnceError};
@@ -30,31 +32,13 @@ use crate::recovery::waiting;
 use crate::sequence::{catch_up, next_number};
 use bookmark::{Bookmark, SeenMessage};
 use offsets::{MESSAGE, Offsets, message_path};
+use retention::{AgeChange, RetentionChange};
+pub use retention::{RETAINED_DEFAULT, Retention};
 
-/// The default number of messages to retain.
-pub const RETAINED_DEFAULT: u32 = 10_000;
 /// A publisher applies the retention policy once per this many messages.
 const PRUNE_EVERY: u64 = 64;
 /// The maximum number of old messages deleted in one transaction.
 const PRUNE_BATCH: usize = 256;
-
-/// The retention policy of a topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retention {
-    /// The maximum number of messages.
-    pub count: u32,
-    /// The maximum age of a message, in ms.
-    pub age_ms: Option<i64>,
-}
-
-impl Default for Retention {
-    fn default() -> Retention {
-        Retention {
-            count: RETAINED_DEFAULT,
-            age_ms: None,
-        }
-    }
-}
 
 /// A message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +55,8 @@ pub struct Message {
 pub struct Topic {
     client: Client,
     path: String,
-    retention: Retention,
+    /// What this handle changes in the topic's retention before it publishes its first message.
+    change: RetentionChange,
     once: ExactlyOnce,
     /// The number of messages that this handle has published.
     published_count: u64,
@@ -79,17 +64,35 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// Creates a handle for the topic at `path`. `retention` applies only when this handle publishes.
+    /// Creates a handle for the topic at `path`.
+    ///
+    /// The topic stores its retention. Each limit of `retention` that differs from [`Retention::default`] replaces the
+    /// stored one when this handle first publishes. Use [`keep`](Topic::keep) and [`keep_for`](Topic::keep_for) to set
+    /// a limit to any value.
     pub fn new(client: &Client, path: &str, retention: Retention) -> Topic {
         let once = ExactlyOnce::new(client, path);
         Topic {
             client: client.clone(),
             path: or_root(path).to_owned(),
-            retention,
+            change: RetentionChange::from_default_to(retention),
             once,
             published_count: 0,
             bookmark: Bookmark::default(),
         }
+    }
+
+    /// Makes the first message of this handle set how many messages the topic retains.
+    #[must_use]
+    pub fn keep(mut self, count: u32) -> Topic {
+        self.change.count = Some(count);
+        self
+    }
+
+    /// Makes the first message of this handle set the maximum age of the topic's messages, or remove that limit.
+    #[must_use]
+    pub fn keep_for(mut self, age_ms: Option<i64>) -> Topic {
+        self.change.age = AgeChange::Set(age_ms);
+        self
     }
 
     fn messages_path(&self) -> String {
@@ -101,7 +104,7 @@ impl Topic {
     }
 
     async fn offsets(&self) -> Result<Offsets, ClientError> {
-        Offsets::read(&self.client, &self.messages_path()).await
+        Offsets::read(&self.client, &self.path, &self.messages_path()).await
     }
 
     /// Publishes a message exactly once. Returns its offset, or `None` if it was published but the reply was lost.
@@ -122,9 +125,8 @@ impl Topic {
         data: &[u8],
         report: impl FnOnce(Option<i64>),
     ) -> Result<Option<i64>, ClientError> {
-        // Before the first message, repair the sequence counter of a topic that was copied.
-        if self.published_count == 0 && self.offsets().await?.is_counter_behind {
-            catch_up(&self.client, &self.messages_path()).await?;
+        if self.published_count == 0 {
+            Box::pin(self.prepare()).await?;
         }
         let offset = self.append(data).await?;
         report(offset);
@@ -139,14 +141,25 @@ impl Topic {
         Ok(offset)
     }
 
+    /// Stores this handle's retention, and repairs the sequence counter of a topic that was copied.
+    async fn prepare(&self) -> Result<(), ClientError> {
+        let offsets = self.offsets().await?;
+        self.change.store(&self.client, &self.path, offsets.count()).await?;
+        if offsets.is_counter_behind {
+            catch_up(&self.client, &self.messages_path()).await?;
+        }
+        Ok(())
+    }
+
     /// Creates the znode of a message. Returns its offset, or `None` if the reply was lost.
     async fn append(&mut self, data: &[u8]) -> Result<Option<i64>, ClientError> {
         let path = format!("{}/{MESSAGE}", self.messages_path());
         let mut has_caught_up = false;
         loop {
             let mode = CreateMode::PersistentSequential;
-            let ops = [self.client.create_op(path.as_str(), data, mode)];
-            match self.once.commit(&ops).await {
+            let creator = creator_below(&self.client, &self.path).await?;
+            let ops = [creator.create_op(path.as_str(), data, mode)];
+            match self.once.commit_as(&creator, &ops).await {
                 Ok(Some(outcomes)) => {
                     let [OpOutcome::Created(path)] = &outcomes[..] else {
                         unreachable!("the only operation was a create")
@@ -155,9 +168,7 @@ impl Topic {
                 }
                 Ok(None) => return Ok(None),
                 Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                    self.client
-                        .ensure(&self.messages_path(), CreateMode::Persistent)
-                        .await?;
+                    creator.ensure(&self.messages_path(), CreateMode::Persistent).await?;
                 }
                 Err(OnceError::Refused { code, .. }) if code == Code::NodeExists.to_i32() && !has_caught_up => {
                     catch_up(&self.client, &self.messages_path()).await?;
@@ -171,19 +182,23 @@ impl Topic {
     /// Deletes the messages outside the retention policy, oldest first. Other publishers may do the same concurrently.
     async fn prune(&self, published_offset: Option<i64>) -> Result<(), ClientError> {
         let offsets = self.offsets().await?;
+        // Another publisher may have changed the policy, so read it again.
+        let no_change = RetentionChange::default();
+        let retention = Box::pin(no_change.store(&self.client, &self.path, offsets.count())).await?;
+
         // Ages are measured on the leader's clock, from the message that was just published.
-        let mut now_ms = None;
-        if let Some(offset) = published_offset {
+        let mut oldest_ms = None;
+        if let Some((offset, age_ms)) = published_offset.zip(retention.age_ms) {
             let stat = self.client.exists(&self.message_path(offset), NO_WATCH).await?;
-            now_ms = stat.map(|stat| stat.ctime);
+            oldest_ms = stat.map(|stat| stat.ctime.saturating_sub(age_ms));
         }
 
         // The oldest `excess` messages are deleted whatever their age.
-        let excess = offsets.count() - i64::from(self.retention.count);
+        let excess = offsets.count() - i64::from(retention.count);
         let mut old = Vec::new();
         for (position, offset) in (0..).zip(offsets.ascending()) {
             let path = self.message_path(offset);
-            if position >= excess && !self.is_too_old(&path, now_ms).await? {
+            if position >= excess && !self.is_too_old(&path, oldest_ms).await? {
                 break;
             }
             old.push(path);
@@ -195,12 +210,12 @@ impl Topic {
         self.delete_messages(&old).await
     }
 
-    async fn is_too_old(&self, message: &str, now_ms: Option<i64>) -> Result<bool, ClientError> {
-        let (Some(now_ms), Some(age_ms)) = (now_ms, self.retention.age_ms) else {
+    async fn is_too_old(&self, message: &str, oldest_ms: Option<i64>) -> Result<bool, ClientError> {
+        let Some(oldest_ms) = oldest_ms else {
             return Ok(false);
         };
         let stat = self.client.exists(message, NO_WATCH).await?;
-        Ok(stat.is_none_or(|stat| stat.ctime + age_ms < now_ms))
+        Ok(stat.is_none_or(|stat| stat.ctime < oldest_ms))
     }
 
     async fn delete_messages(&self, messages: &[String]) -> Result<(), ClientError> {
@@ -246,7 +261,7 @@ impl Topic {
     /// If the server rejects a request, or the topic was deleted or restored during the wait. A read that continues the
     /// last read of this handle also fails, once, if that has happened since.
     pub async fn read(&self, offset: i64, deadline: Option<Millis>) -> Result<Option<Message>, ClientError> {
-        let topic = Topic::new(&waiting(&self.client, deadline), &self.path, self.retention);
+        let topic = Topic::new(&waiting(&self.client, deadline), &self.path, Retention::default());
         Box::pin(topic.wait_for_message(offset, deadline, &self.bookmark)).await
     }
 
@@ -365,7 +380,8 @@ impl Topic {
     /// If the server rejects a request.
     pub async fn subscribe(&self, name: &str, deadline: Option<Millis>) -> Result<Option<Subscription>, ClientError> {
         let path = child(&self.path, &format!("readers/{name}"));
-        let lock = Lock::new(&self.client, &path, Mode::Exclusive, name);
+        let creator = creator_below(&waiting(&self.client, deadline), &self.path).await?;
+        let lock = Lock::new(&creator, &path, Mode::Exclusive, name);
         let Some(held) = lock.acquire(deadline).await? else {
             return Ok(None);
         };

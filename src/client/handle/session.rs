@@ -64,7 +64,8 @@ pub(super) struct Session {
     /// The earliest deadline of any sleeping future.
     pub alarm: Option<Millis>,
     pub listeners: BTreeMap<u64, Listener>,
-    pub default_acl: Vec<Acl<'static>>,
+    /// The ACL that the program has chosen for new znodes.
+    pub default_acl: Option<Vec<Acl<'static>>>,
     /// The first znode that was created, not counting parents.
     pub first_created: Option<Box<str>>,
     pub random: SmallRng,
@@ -128,7 +129,7 @@ impl Shared {
             is_misdirected: false,
             alarm: None,
             listeners: BTreeMap::new(),
-            default_acl: vec![Acl::open()],
+            default_acl: None,
             first_created: None,
             random: SmallRng::seed_from_u64(seed),
             injected_bug: None,

@@ -17,7 +17,7 @@ pub(crate) async fn warn_if_unprotected(acl: Option<&[Acl<'_>]>, has_credentials
         parent => parent,
     };
     match acl {
-        None if has_credentials => errln!(
+        None if has_credentials && is_open(client, &created, parent).await => errln!(
             "warning: the nodes created in {parent} are open to all clients; add --acl auth::cdrwa to protect them, or \
              --acl world:anyone:cdrwa to keep them open"
         ),
@@ -26,6 +26,14 @@ pub(crate) async fn warn_if_unprotected(acl: Option<&[Acl<'_>]>, has_credentials
              ACL with `ringkeeper cli setAcl`"
         ),
         _ => {}
+    }
+}
+
+/// Returns whether a new znode got an open ACL. If it has been deleted already, it is assumed to have had its parent's.
+async fn is_open(client: &Client, created: &str, parent: &str) -> bool {
+    match client.get_acl(created).await {
+        Ok(Some((acl, _))) => lets_anyone_delete(&acl),
+        _ => is_unprotected(client, parent).await,
     }
 }
 

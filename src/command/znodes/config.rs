@@ -16,12 +16,14 @@ use clap::{Args, Subcommand};
 use client::error::ClientError;
 use client::handle::Client;
 use output::stdout::is_pipe_closed;
+use output::terminal::escape_field;
 use output::{errln, outln};
 use recipe::config::{RawSettings, decode, text, write};
 use serde_json::json;
 use tree::path::BrokenRule;
 
 use super::change::Change;
+use super::json::with_data;
 use crate::error::{CommandError, report_exit};
 use crate::job::Job;
 use crate::options::client::node_path;
@@ -79,7 +81,8 @@ enum Action {
     Watch {
         #[command(flatten)]
         paths: SettingsPaths,
-        /// Print each change as one line of JSON, with the fields change (added, changed or removed), key and value.
+        /// Print each change as one line of JSON, with the fields change (added, changed or removed), key and value. A
+        /// value that is not UTF-8 has the field base64 instead.
         #[arg(long)]
         json: bool,
     },
@@ -236,7 +239,7 @@ async fn get(
         outln!("{json}");
     } else {
         for (key, value) in decode(&settings)? {
-            outln!("{key}={value}");
+            outln!("{}={}", escape_key(&key), escape_field(value));
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -274,10 +277,11 @@ fn show_changes(before: &RawSettings, current: &RawSettings, as_json: bool) {
             Some(old) if old != value => Change::Changed,
             Some(_) => continue,
         };
-        match text(key, value) {
-            Ok(value) if as_json => outln!("{}", json!({ "change": change.name(), "key": key, "value": value })),
-            Ok(value) => outln!("{} {key}={value}", change.sign()),
-            Err(error) => errln!("warning: {error}"),
+        if as_json {
+            let fields = json!({ "change": change.name(), "key": key });
+            outln!("{}", with_data(fields, "value", value));
+        } else {
+            outln!("{} {}={}", change.sign(), escape_key(key), escape_field(value));
         }
     }
 
@@ -286,9 +290,14 @@ fn show_changes(before: &RawSettings, current: &RawSettings, as_json: bool) {
         if as_json {
             outln!("{}", json!({ "change": change.name(), "key": key, "value": null }));
         } else {
-            outln!("{} {key}", change.sign());
+            outln!("{} {}", change.sign(), escape_key(key));
         }
     }
+}
+
+/// Escapes a key for a row of the form `KEY=VALUE`. Another client may have put `=` into a znode's name.
+fn escape_key(key: &str) -> String {
+    escape_field(key).replace('=', r"\x3d")
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use client::Client;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use output::stdout::is_pipe_closed;
+use output::terminal::escape_field;
 use output::{errln, outln};
 use recipe::Cache;
 use recipe::instance::Instance;
@@ -114,7 +115,7 @@ async fn watch(client: &Client, path: &str, as_json: bool) -> Result<ExitCode, C
 
 fn show(listing: &ServiceListing, as_json: bool) {
     for (name, problem) in &listing.unreadable {
-        errln!("warning: {name} is not a valid instance: {problem}");
+        warn_of_invalid(name, problem);
     }
     if as_json {
         for instance in listing.instances.values() {
@@ -124,7 +125,7 @@ fn show(listing: &ServiceListing, as_json: bool) {
     }
 
     for service in &listing.services {
-        outln!("{service}");
+        outln!("{}", escape_field(service));
     }
     let mut table = Table::new();
     table.load_style(NOTHING);
@@ -134,10 +135,14 @@ fn show(listing: &ServiceListing, as_json: bool) {
     }
 }
 
+fn warn_of_invalid(name: &str, problem: &str) {
+    errln!("warning: {name} is not a valid instance: {problem}");
+}
+
 fn row(name: &str, instance: &Instance) -> [String; 3] {
     let state = if instance.enabled { "" } else { "disabled" };
     [
-        name.to_owned(),
+        escape_field(name),
         instance.address().unwrap_or_default(),
         state.to_owned(),
     ]
@@ -153,6 +158,11 @@ fn show_changes(before: &ServiceListing, current: &ServiceListing, as_json: bool
         }
     };
 
+    for (name, problem) in &current.unreadable {
+        if !before.unreadable.contains_key(name) {
+            warn_of_invalid(name, problem);
+        }
+    }
     for (name, instance) in &current.instances {
         match before.instances.get(name) {
             None => print(Change::Added, name, instance),

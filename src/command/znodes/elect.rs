@@ -6,11 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use client::Client;
 use output::outln;
-use recipe::election::candidates;
+use output::terminal::escape_field;
+use recipe::election::participants;
 use recipe::lock::{Lock, Mode};
 use serde_json::json;
 use time_format::duration;
 
+use super::json::with_data;
 use crate::error::CommandError;
 use crate::job::{CommandInput, Job, owner};
 use crate::options::client::node_path;
@@ -71,12 +73,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 /// Prints the candidates, starting with the leader.
 async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, CommandError> {
-    let candidates = candidates(client, &arguments.path).await?;
-    for (position, id) in candidates.iter().enumerate() {
+    let candidates = participants(client, &arguments.path).await?;
+    for (position, candidate) in candidates.iter().enumerate() {
         if arguments.json {
-            outln!("{}", json!({ "id": id, "leads": position == 0 }));
+            let fields = json!({ "leads": position == 0 });
+            outln!("{}", with_data(fields, "id", &candidate.data));
         } else {
-            outln!("{id}");
+            outln!("{}", escape_field(&candidate.data));
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use client::Client;
+use output::terminal::escape_field;
 use output::{errln, outln};
 use recipe::ephemerals::Ephemerals;
 use recipe::group::{Layout, Member, keep_registered, member_znode, members, read};
@@ -13,6 +14,7 @@ use serde_json::json;
 
 use super::change::Change;
 use super::input::read_value;
+use super::json::with_data;
 use crate::error::{CommandError, report_exit};
 use crate::job::{Job, owner};
 use crate::options::client::node_path;
@@ -78,7 +80,8 @@ struct GroupPath {
 struct Listing {
     #[command(flatten)]
     znode: GroupPath,
-    /// Print one JSON object per line, with the fields name and data. watch adds change (added, changed or removed).
+    /// Print one JSON object per line, with the fields name and data, or base64 if the data is not UTF-8. watch adds
+    /// change (added, changed or removed).
     #[arg(long)]
     json: bool,
 }
@@ -178,13 +181,18 @@ async fn join(
 
 /// Prints a member, and what has happened to it if there is a `change`.
 fn show(change: Option<Change>, member: &Member, as_json: bool) {
-    let name = &member.name;
-    let data = String::from_utf8_lossy(&member.data);
-    let text = format!("{name}\t{data}");
+    let Member { name, data } = member;
+    if as_json {
+        let fields = match change {
+            Some(change) => json!({ "change": change.name(), "name": name }),
+            None => json!({ "name": name }),
+        };
+        return outln!("{}", with_data(fields, "data", data));
+    }
+
+    let row = format!("{}\t{}", escape_field(name), escape_field(data.trim_ascii_end()));
     match change {
-        Some(change) if as_json => outln!("{}", json!({ "change": change.name(), "name": name, "data": data })),
-        None if as_json => outln!("{}", json!({ "name": name, "data": data })),
-        Some(change) => outln!("{} {}", change.sign(), text.trim_end()),
-        None => outln!("{}", text.trim_end()),
+        Some(change) => outln!("{} {}", change.sign(), row.trim_end()),
+        None => outln!("{}", row.trim_end()),
     }
 }

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use clap::Args;
 use cli::table::table;
-use client::{Client, ClientError};
+use client::Client;
+use output::terminal::escape_field;
 use output::{errln, outln};
 use recipe::election::{Participant, participants};
 use recipe::lock::{Lock, Mode};
-use recipe::stripes::{STRIPES_MAX, stripe};
+use recipe::stripes::{STRIPES_MAX, stripe, stripe_path};
 use serde_json::{Value, json};
 use time_format::dates::log_date;
 use time_format::duration;
 
+use super::json::with_data;
 use crate::error::CommandError;
 use crate::job::{CommandInput, Job, owner};
 use crate::options::client::node_path;
@@ -83,6 +85,13 @@ pub struct Arguments {
     command: Vec<String>,
 }
 
+impl Arguments {
+    /// Returns the number of stripes and the key that selects one, if the lock is striped.
+    fn stripe(&self) -> Option<(u32, &str)> {
+        self.stripes.zip(self.key.as_deref())
+    }
+}
+
 /// Runs `ringkeeper lock`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     if arguments.show {
@@ -97,7 +106,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         let client = job.client;
         let deadline = job.deadline();
         let acquired = async {
-            let path = lock_path(arguments, client).await?;
+            let path = match arguments.stripe() {
+                Some((count, key)) => stripe(client, &arguments.path, count, key).await?,
+                None => arguments.path.clone(),
+            };
             let mut lock = Lock::new(client, &path, mode, &owner());
             if arguments.kazoo_readers {
                 lock = lock.admit_kazoo_readers();
@@ -115,14 +127,6 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     })
 }
 
-/// Returns the path of the lock: the stripe that `--key` selects, or else the path itself.
-async fn lock_path(arguments: &Arguments, client: &Client) -> Result<String, ClientError> {
-    match arguments.stripes.zip(arguments.key.as_deref()) {
-        Some((count, key)) => stripe(client, &arguments.path, count, key).await,
-        None => Ok(arguments.path.clone()),
-    }
-}
-
 /// Prints the holders and the waiters of the lock.
 async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, CommandError> {
     client.sync(&arguments.path).await?;
@@ -134,7 +138,10 @@ async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, Comman
         );
         return Ok(ExitCode::SUCCESS);
     };
-    let path = lock_path(arguments, client).await?;
+    let path = match arguments.stripe() {
+        Some((count, key)) => stripe_path(client, &arguments.path, count, key).await?,
+        None => arguments.path.clone(),
+    };
     let participants = participants(client, &path).await?;
 
     // The data of a striped lock's root is its number of stripes.
@@ -167,7 +174,7 @@ fn row(participant: &Participant) -> Vec<String> {
     vec![
         if participant.is_holder { "holds" } else { "waits" }.to_owned(),
         if participant.is_shared { "shared" } else { "exclusive" }.to_owned(),
-        participant.owner.clone(),
+        escape_field(&participant.data),
         format!("{:#x}", participant.session),
         participant.token.to_string(),
         log_date(participant.joined_ms),
@@ -176,7 +183,7 @@ fn row(participant: &Participant) -> Vec<String> {
 
 fn as_json(participant: &Participant) -> Value {
     let Participant {
-        owner,
+        data,
         is_holder,
         is_shared,
         session,
@@ -184,8 +191,9 @@ fn as_json(participant: &Participant) -> Value {
         joined_ms,
         ..
     } = participant;
-    json!({
-        "holds": is_holder, "shared": is_shared, "owner": owner, "session": format!("{session:#x}"), "token": token,
+    let fields = json!({
+        "holds": is_holder, "shared": is_shared, "session": format!("{session:#x}"), "token": token,
         "joined_ms": joined_ms, "token_str": token.to_string(),
-    })
+    });
+    with_data(fields, "owner", data)
 }

@@ -8,11 +8,12 @@ use clap::{Args, Subcommand};
 use client::error::ClientError;
 use output::stdout::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
-use recipe::topic::{Message, RETAINED_DEFAULT, Retention, Subscription, Topic};
+use recipe::topic::{Message, Retention, Subscription, Topic};
 use serde_json::json;
-use time_format::duration;
+use time_format::duration::{self, DurationError};
 
 use super::input::Input;
+use super::json::with_data;
 use crate::error::CommandError;
 use crate::job::{CommandInput, Job};
 use crate::options::client::node_path;
@@ -27,7 +28,8 @@ const PRINT_FAILED: u8 = 1;
 /// Publish messages to a topic, and subscribe to them.
 ///
 /// Every subscriber receives all messages in the same order. A named subscriber resumes where it stopped. If it was
-/// killed, it may receive its last messages again.
+/// killed, it may receive its last messages again. If its next message was deleted, it fails until --from selects a
+/// start.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper topic publish /news 'version 7 is out'
@@ -51,13 +53,14 @@ enum Action {
         znode: TopicPath,
         #[command(flatten)]
         input: Input,
-        /// Number of messages to retain. Older ones are deleted periodically, so more may exist for a while.
-        #[arg(long, value_name = "N", default_value_t = RETAINED_DEFAULT, value_parser = clap::value_parser!(u32).range(1..))]
-        keep: u32,
-        /// Also delete messages older than this, as in 12h or 7d; a plain number is in seconds. By default, only --keep
-        /// limits retention.
-        #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
-        keep_for: Option<Duration>,
+        /// Set how many messages the topic retains, also for other publishers. Older ones are deleted periodically, so
+        /// more may exist for a while. A new topic retains 10000.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        keep: Option<u32>,
+        /// Set the maximum age of the topic's messages, also for other publishers, as in 12h, 7d or forever; a plain
+        /// number is in seconds. A new topic has no such limit.
+        #[arg(long, value_name = "DURATION", value_parser = age_limit)]
+        keep_for: Option<AgeLimit>,
     },
     /// Read messages in order, and wait for new ones.
     Subscribe(Subscribe),
@@ -81,7 +84,8 @@ struct Subscribe {
     /// Exit if no message arrives for this long, as in 30s or 500ms; a plain number is in seconds.
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
     timeout: Option<Duration>,
-    /// Print each message as JSON, with its offset and time.
+    /// Print each message as JSON, with the fields offset, time_ms and data. A message that is not UTF-8 has the field
+    /// base64 instead of data.
     #[arg(long, conflicts_with = "command")]
     json: bool,
     /// Command to run for each message, with the message on its standard input and the offset in RINGKEEPER_OFFSET. If
@@ -104,6 +108,21 @@ enum StartPosition {
     At(i64),
 }
 
+/// The value of `--keep-for`.
+#[derive(Clone, Copy, Debug)]
+struct AgeLimit {
+    /// `None` stands for `forever`.
+    age_ms: Option<i64>,
+}
+
+fn age_limit(text: &str) -> Result<AgeLimit, DurationError> {
+    let age_ms = match text {
+        "forever" => None,
+        age => Some(duration::to_millis(duration::seconds(age)?)),
+    };
+    Ok(AgeLimit { age_ms })
+}
+
 fn start_position(text: &str) -> Result<StartPosition, &'static str> {
     match text {
         "first" => Ok(StartPosition::First),
@@ -124,11 +143,16 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             keep,
             keep_for,
         } => {
-            let retention = Retention {
-                count: *keep,
-                age_ms: keep_for.map(duration::to_millis),
+            let open = |client: &_| {
+                let mut topic = Topic::new(client, &znode.path, Retention::default());
+                if let Some(count) = keep {
+                    topic = topic.keep(*count);
+                }
+                if let Some(limit) = keep_for {
+                    topic = topic.keep_for(limit.age_ms);
+                }
+                topic
             };
-            let open = |client: &_| Topic::new(client, &znode.path, retention);
             // Each message is a transaction of its own, so a signal can take effect after each one.
             let batch_len_max = 1;
             input.send(&arguments.client, batch_len_max, open, publish)
@@ -243,8 +267,10 @@ async fn read(
             Ok(reply) => reply?,
         };
         let Some(message) = message else { return Ok(0) };
-        if message.offset > *next {
-            warn_of_gap(*next, message.offset - 1);
+        // The oldest message may be deleted just after `--from first` has selected it.
+        let asks_for_oldest = count == 0 && matches!(options.from, Some(StartPosition::First));
+        if message.offset > *next && !asks_for_oldest {
+            report_gap(*next..message.offset, subscription.as_ref())?;
         }
 
         let offset = message.offset;
@@ -310,22 +336,28 @@ async fn confirm(job: &mut Job<'_>, subscription: &mut Subscription, next: i64) 
     }
 }
 
-fn warn_of_gap(first: i64, last: i64) {
-    let offsets = if first == last {
-        format!("offset {first}")
+/// Reports that the messages at the offsets `gap` were deleted. That is an error for a named subscriber, which must
+/// receive every message.
+fn report_gap(gap: Range<i64>, subscription: Option<&Subscription>) -> Result<(), CommandError> {
+    let Range { start, end } = gap;
+    let offsets = if start + 1 == end {
+        format!("offset {start}")
     } else {
-        format!("offsets {first} to {last}")
+        format!("offsets {start} to {}", end - 1)
     };
-    errln!("warning: skipped deleted messages at {offsets}; publishers can retain more with --keep and --keep-for");
+    let advice = "publishers can retain more with --keep and --keep-for";
+    if subscription.is_some() {
+        let problem = format!("the messages at {offsets} were deleted before this subscriber read them");
+        return Err(format!("{problem}; continue after them with --from {end}; {advice}").into());
+    }
+    errln!("warning: skipped deleted messages at {offsets}; {advice}");
+    Ok(())
 }
 
 fn show(message: &Message, as_json: bool) {
     if !as_json {
         return print_item(&message.data);
     }
-    let text = String::from_utf8_lossy(&message.data);
-    outln!(
-        "{}",
-        json!({ "offset": message.offset, "time_ms": message.time_ms, "data": text })
-    );
+    let fields = json!({ "offset": message.offset, "time_ms": message.time_ms });
+    outln!("{}", with_data(fields, "data", &message.data));
 }

@@ -12,6 +12,7 @@ use client::znodes::CreateMode;
 use futures_lite::future;
 use proto::record::Stat;
 
+use crate::acl::creator_below;
 use crate::ephemerals::{DIGITS, sequence_number};
 use crate::reads::NO_WATCH;
 use crate::sequence::next_number;
@@ -39,13 +40,14 @@ pub(super) fn message_path(parent: &str, offset: i64) -> String {
 }
 
 impl Offsets {
-    /// Reads the offsets of the messages below `parent`, which is created if it does not exist.
-    pub async fn read(client: &Client, parent: &str) -> Result<Offsets, ClientError> {
+    /// Reads the offsets of the messages below `parent`, a child of `topic` that is created if it does not exist.
+    pub async fn read(client: &Client, topic: &str, parent: &str) -> Result<Offsets, ClientError> {
         let mut counter = 0;
         for _ in 0..ATTEMPTS_MAX {
             let stat = client.exists(parent, NO_WATCH).await?;
             if stat.is_none() {
-                client.ensure(parent, CreateMode::Persistent).await?;
+                let creator = creator_below(client, topic).await?;
+                creator.ensure(parent, CreateMode::Persistent).await?;
             }
             let expected = expected_offsets(&stat.unwrap_or_default());
             counter = expected.end;

@@ -6,6 +6,7 @@ use std::process::Command;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::server::{Kind, Server, Settings};
+use support::wait::until;
 use support::wire::ANY_VERSION;
 use support::wire::code::NO_AUTH;
 
@@ -101,6 +102,68 @@ fn every_node_of_every_recipe_gets_the_acl() {
     }
 }
 
+/// Regression: after `config set --acl`, a setting that was added without the option was open to everyone.
+#[test]
+fn new_nodes_get_the_acl_of_the_recipes_root() {
+    let server = start(Settings::new());
+    // `barrier close` creates only its root, so it can create those of the others.
+    let writing = WRITING_COMMANDS
+        .iter()
+        .filter(|words| !words.starts_with("barrier close"));
+    for words in writing.clone().chain(&HOLDING_COMMANDS) {
+        let root = words.split(' ').find(|word| word.starts_with('/')).unwrap();
+        as_amy(&server, &format!("barrier close {root} {ACL}")).expect_success(root);
+    }
+    as_amy(&server, "cli set /a/striped 2").expect_success("set");
+
+    for words in writing {
+        assert_eq!(as_amy(&server, words).expect_success(words).stderr, "");
+    }
+    let dir = JobDir::new();
+    let mut holders = Vec::new();
+    for (index, words) in HOLDING_COMMANDS.iter().enumerate() {
+        let words = format!("{words} --auth {AMY}");
+        holders.push(dir.spawn(&server.connect_string(), &words, &format!("sh work {index}")));
+        dir.wait_for_pid(&index.to_string());
+    }
+
+    let protected = assert_protected(&mut Session::open(server.address()), "/a");
+    assert!(protected > 40, "only {protected} znodes were checked");
+
+    // The option takes precedence.
+    as_amy(&server, "config set /a/k open=1 --acl world:anyone:cdrwa").expect_success("set");
+    as_stranger(&server, "cli set /a/k/open 2").expect_success("set");
+}
+
+/// Without the admin permission, a client sees `amy:x`. A copy of that entry would lock every client out.
+#[test]
+fn an_acl_with_hidden_digests_is_not_copied() {
+    let server = start(Settings::new());
+    as_amy(&server, "config set /c a=1 --acl auth::cdrw").expect_success("set");
+
+    as_amy(&server, "config set /c a=2").expect_success("a change creates no znode");
+    assert_exit(
+        &as_amy(&server, "config set /c b=1"),
+        exit_code::FAILURE,
+        "pass the ACL with --acl",
+    );
+    as_amy(&server, "config set /c b=1 --acl auth::cdrw").expect_success("set");
+}
+
+/// A container would be deleted with its ACL when the last member leaves.
+#[test]
+fn the_protected_root_of_a_group_is_persistent() {
+    let server = start(Settings::new().property("znode.container.checkIntervalMs", 100));
+    as_amy(&server, &format!("group join /protected {ACL} -- true")).expect_success("join");
+    as_stranger(&server, "group join /open -- true").expect_success("join");
+
+    let mut session = Session::open(server.address());
+    until("the open group is deleted", || {
+        session.exists("/open", NO_WATCH).is_err()
+    });
+    assert!(session.exists("/protected", NO_WATCH).is_ok());
+}
+
 #[test]
 fn nodes_that_stay_unprotected_get_a_warning() {
     let server = start(Settings::new());
@@ -174,6 +237,7 @@ fn credentials_are_neither_printed_nor_inherited() {
         ("lock --help", AMY, 0),
         ("lock /l -- env", AMY, 0),
         ("group join /g -- env", AMY, 0),
+        ("bench --time 1s --warm-up 0 --nodes 1 --fault 0=env", AMY, 0),
         ("lock /l -- true", "hunter2", exit_code::USAGE),
         ("lock /l --auth hunter2 -- true", "", exit_code::USAGE),
         ("lock /l --auth-file digest:amy:hunter2 -- true", "", exit_code::USAGE),

@@ -3,6 +3,7 @@
 
 mod faults;
 mod input;
+mod output;
 mod queues;
 mod services;
 mod topics;

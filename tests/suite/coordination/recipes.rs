@@ -531,7 +531,10 @@ fn a_topic_reader_resumes_at_its_offset() {
     }
     assert_eq!(stdout_of(&server, "topic publish /t --keep 2 f"), "7");
     assert_eq!(stdout_of(&server, "topic subscribe /t --from 0 --timeout 0"), "e\nf");
-    assert_eq!(stdout_of(&server, "topic subscribe /t --as me --timeout 0"), "e\nf");
+    assert_eq!(
+        stdout_of(&server, "topic subscribe /t --as me --from 6 --timeout 0"),
+        "e\nf"
+    );
 }
 
 #[test]

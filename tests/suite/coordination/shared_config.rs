@@ -232,7 +232,7 @@ fn a_value_that_is_not_utf8_fails_where_it_is_used() {
     for words in ["/c", "/c --json", "/c db.name"] {
         shell.assert_refused(&format!("config get {words}"), cause);
     }
-    Running::start(&mut shell.command("config watch /c")).wait_for_line(cause);
+    Running::start(&mut shell.command("config watch /c")).wait_for_line(r"+ db.name=caf\xe9");
 
     shell.write("t", "{{ a }}");
     assert_eq!(shell.output("config render /c t"), "1\n");

@@ -34,6 +34,11 @@ const ITEMS_PER_STEP: usize = 8;
 /// The limit on lists and maps within each other. Settings and the JSON of instances stay below it.
 const VALUE_DEPTH_MAX: usize = 200;
 
+/// The limit on the `indent` of `tojson`.
+const INDENT_MAX: usize = 100;
+/// The spaces by which `pprint`, or `tojson` with `indent=true`, indents a level at most.
+const PRETTY_INDENT: usize = 4;
+
 /// How many different services one template may discover.
 pub const SERVICES_MAX: usize = 1_000;
 
@@ -121,6 +126,8 @@ fn environment() -> Environment<'static> {
     environment.set_syntax(syntax.expect("the default delimiters are valid"));
     environment.add_filter(COMPARE, compare);
     environment.add_filter("join", join);
+    environment.add_filter("tojson", tojson);
+    environment.add_filter("pprint", pprint);
     add_ordering_filters(&mut environment);
     add_tests(&mut environment);
     environment
@@ -131,9 +138,10 @@ fn add_ordering_filters(environment: &mut Environment<'_>) {
         [("min", filters::min), ("max", filters::max), ("sort", filters::sort)];
     for (name, filter) in ordering_filters {
         environment.add_filter(name, move |state: &State, items: Value, named: Kwargs| {
-            let all: Vec<Value> = items.try_iter().into_iter().flatten().collect();
-            for pair in all.windows(2) {
-                check_comparable(&pair[0], &pair[1])?;
+            let mut previous = Value::UNDEFINED;
+            for item in items.try_iter().into_iter().flatten() {
+                check_comparable(&previous, &item)?;
+                previous = item;
             }
             filter(state, items, named)
         });
@@ -255,11 +263,16 @@ fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
 ///
 /// This also rejects the items that the engine would print as placeholders: missing ones, and those that are not text.
 fn charge(state: &State, value: &Value) -> Result<(), Error> {
-    charge_at_depth(state, value, 0)
+    charge_indented(state, value, 0)
+}
+
+/// Like [`charge`], for a value that is printed with one item per line, and `indent` more spaces at each level.
+fn charge_indented(state: &State, value: &Value, indent: usize) -> Result<(), Error> {
+    charge_at_depth(state, value, indent, 0)
 }
 
 /// Charges for a value that is nested in `depth` lists or maps.
-fn charge_at_depth(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
+fn charge_at_depth(state: &State, value: &Value, indent: usize, depth: usize) -> Result<(), Error> {
     if value.kind() == ValueKind::Invalid {
         return Err(invalid(value.to_string()));
     }
@@ -277,6 +290,9 @@ fn charge_at_depth(state: &State, value: &Value, depth: usize) -> Result<(), Err
         .len()
         .unwrap_or_else(|| value.try_iter().map_or(0, Iterator::count));
     state.consume_fuel(len.div_ceil(ITEMS_PER_STEP) as u64)?;
+    // The closing bracket has a line too.
+    let spaces = len.saturating_add(1).saturating_mul((depth + 1) * indent);
+    state.consume_fuel((spaces / BYTES_PER_STEP) as u64)?;
 
     for item in items {
         if depth == 0 && item.is_undefined() {
@@ -289,7 +305,7 @@ fn charge_at_depth(state: &State, value: &Value, depth: usize) -> Result<(), Err
         } else {
             item
         };
-        charge_at_depth(state, &item, depth + 1)?;
+        charge_at_depth(state, &item, indent, depth + 1)?;
     }
     Ok(())
 }
@@ -379,6 +395,26 @@ fn join(state: &mut State, arguments: Rest<ValueOrKwargs>) -> Result<Value, Erro
         charge(state, &selected)?;
     }
     Value::from_function(filters::join).call(state, &arguments)
+}
+
+/// Replaces the engine's `tojson`, which charges for its indentation only after it has allocated it.
+fn tojson(state: &State, value: &Value, indent: Option<Value>, named: Kwargs) -> Result<Value, Error> {
+    let spaces = match indent.clone().or(named.peek::<Option<Value>>("indent")?) {
+        None => 0,
+        Some(flag) if flag.kind() == ValueKind::Bool => PRETTY_INDENT,
+        Some(number) => usize::try_from(number)?,
+    };
+    if spaces > INDENT_MAX {
+        return Err(invalid(format!("the indent exceeds the limit of {INDENT_MAX}")));
+    }
+    charge_indented(state, value, spaces)?;
+    filters::tojson(value, indent, named)
+}
+
+/// Replaces the engine's `pprint`, for the same reason as [`tojson`].
+fn pprint(state: &State, value: &Value) -> Result<String, Error> {
+    charge_indented(state, value, PRETTY_INDENT)?;
+    Ok(filters::pprint(value))
 }
 
 fn invalid(text: String) -> Error {

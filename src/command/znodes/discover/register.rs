@@ -117,6 +117,9 @@ async fn register(
         None => uuid([session.random(), session.random()]),
     };
     let instance = describe_instance(options, &id, payload, &client.server.servers);
+    instance
+        .validate()
+        .map_err(|problem| format!("the instance is invalid: {problem}"))?;
     let path = format!("{}/{id}", options.path);
     let registered = async {
         maintain_registration(session, &path, &instance, options).await?;

@@ -82,3 +82,27 @@ fn round_robin_continues_across_commands_and_follows_the_weights() {
     let picked = scripts.assert_exit(pick, 0, "starts at a random instance");
     assert_eq!(picked.len(), "a\n".len());
 }
+
+/// Regression: such an address passed through a template, and added directives to nginx's configuration.
+#[test]
+fn an_instance_with_a_line_break_in_its_address_is_invalid() {
+    let scripts = Scripts::new();
+    let template = "{% for instance in discover('/s') %}server {{ instance.address }};{% endfor %}";
+    fs::write(scripts.directory.path().join("template"), template).unwrap();
+    scripts.stdout(
+        r#"$RK cli create /s; $RK cli create /s/good '{"address":"good"}'; $RK config set /c a=1
+        $RK cli create /s/bad '{"address":"a;\ninclude /etc/passwd"}'"#,
+    );
+
+    assert_eq!(
+        scripts.stdout("$RK config render /c template").trim_end(),
+        "server good;"
+    );
+    let listed = scripts.assert_exit("$RK discover list /s", 0, "bad is not a valid instance");
+    assert_eq!(listed.lines().count(), 1, "{listed}");
+
+    for option in ["--address 'a\nb'", "--uri 'a\nb'"] {
+        let script = format!("$RK discover register /s {option} -- true");
+        scripts.assert_exit(&script, exit_code::RECIPE_FAILED, r"contains '\n'");
+    }
+}

@@ -1,17 +1,29 @@
-//! Topics with missing messages, and copied topics.
+//! Topics with missing messages, their retention, and copied topics.
+
+use support::client::Session;
 
 use super::Scripts;
 use crate::command_line::exit_code;
 
 #[test]
-fn a_subscriber_reports_the_messages_that_it_missed() {
+fn a_named_subscriber_stops_at_a_gap_until_it_is_given_a_start() {
     let scripts = Scripts::new();
     scripts.stdout("$RK topic subscribe /t --as r --count 0");
     scripts.stdout("$RK topic publish /t a b c; $RK topic publish /t d --keep 2");
 
-    let warning = "warning: skipped deleted messages at offsets 0 to 1";
-    let output = scripts.assert_exit("$RK topic subscribe /t --as r --count 2", 0, warning);
-    assert_eq!(output, "c\nd\n");
+    let error = "offsets 0 to 1 were deleted before this subscriber read them; continue after them with --from 2";
+    for _ in 0..2 {
+        let output = scripts.assert_exit(
+            "$RK topic subscribe /t --as r --count 2",
+            exit_code::RECIPE_FAILED,
+            error,
+        );
+        assert_eq!(output, "");
+    }
+    assert_eq!(
+        scripts.stdout("$RK topic subscribe /t --as r --from 2 --count 2"),
+        "c\nd\n"
+    );
 
     scripts.stdout("$RK cli deleteall /t/messages");
     scripts.assert_exit(
@@ -19,6 +31,46 @@ fn a_subscriber_reports_the_messages_that_it_missed() {
         exit_code::RECIPE_FAILED,
         "the saved offset is 4",
     );
+}
+
+/// Regression: a publisher without `--keep` cut the topic to the default of 10,000 messages.
+#[test]
+fn the_retention_belongs_to_the_topic() {
+    let scripts = Scripts::new();
+    let retained_after = |words: &str| {
+        scripts.stdout(&format!("$RK topic publish /t {words}"));
+        scripts
+            .stdout("$RK topic subscribe /t --from first --timeout 0")
+            .replace('\n', "")
+    };
+    assert_eq!(retained_after("a b --keep 2"), "ab");
+    assert_eq!(retained_after("c"), "bc");
+    assert_eq!(retained_after("d --keep-for 7d"), "cd");
+    assert_eq!(retained_after("e --keep 10000"), "cde");
+
+    let stored = || scripts.stdout("$RK cli get /t/retention");
+    assert_eq!(stored(), "{\"count\":10000,\"age_ms\":604800000}\n");
+    assert_eq!(retained_after("f --keep-for forever"), "cdef");
+    assert_eq!(stored(), "{\"count\":10000,\"age_ms\":null}\n");
+
+    scripts.stdout("$RK cli set /t/retention nonsense");
+    assert_eq!(
+        scripts.assert_fails("$RK topic publish /t g", "not a retention policy"),
+        ""
+    );
+}
+
+/// Version 0.5.0 did not store the `--keep` with which a topic was filled.
+#[test]
+fn a_topic_without_a_stored_retention_is_not_cut() {
+    let scripts = Scripts::new();
+    scripts.create(&["/t", "/t/messages"]);
+    let mut session = Session::open(scripts.server.address());
+    assert!(session.create_many("/t/messages/msg-", b"old", 10_100));
+
+    scripts.stdout("$RK topic publish /t new");
+    let oldest = scripts.stdout("$RK topic subscribe /t --from first --count 1 --json");
+    assert!(oldest.contains(r#""offset":1,"#), "{oldest}");
 }
 
 /// Regression: the oldest offset was computed from the number of messages, so each gap hid one of the oldest.

@@ -242,6 +242,7 @@ fn a_template_is_utf8_with_or_without_a_byte_order_mark() {
 fn a_template_that_exceeds_a_limit_is_refused() {
     let shell = with_settings();
     let steps = "limit of 2000000 steps";
+    let deep = format!("{}[0] * 999999{}", "[".repeat(30), "]".repeat(30));
     let cases = [
         (
             "{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}",
@@ -249,6 +250,9 @@ fn a_template_that_exceeds_a_limit_is_refused() {
         ),
         ("{{ 'a' * 99999999 * 99 }}", steps),
         ("{{ [['a' * 9999] * 9999] * 9999 }}", steps),
+        ("{{ [1]|tojson(indent=3000000000) }}", "limit of 100"),
+        ("{{ [[1]]|map('tojson', 3000000000)|list }}", "limit of 100"),
+        (&format!("{{{{ {deep}|tojson(100) }}}}"), steps),
         ("{% set n = namespace() %}{% set n.a = n %}{{ n }}", "contains itself"),
         ("{{ range(100001) }}", "range has too many elements"),
         ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion limit"),

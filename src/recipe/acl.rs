@@ -1,0 +1,63 @@
+//! Chooses the ACL of a recipe's new znodes: the one that the program has set on the client, or else that of the
+//! recipe's root.
+//!
+//! The root's ACL is read for each operation, so a change also takes effect in a process that is already running.
+//!
+//! Invariant: a root that was found missing is created and read again, because another client may create it first.
+
+use client::{Acl, Client, ClientError, CreateMode};
+
+use crate::paths::or_root;
+
+/// Returns the handle with which to create znodes below `root`, or `None` if its ACL is needed and it does not exist.
+pub(crate) async fn inherit(client: &Client, root: &str) -> Result<Option<Client>, ClientError> {
+    if client.chosen_acl().is_some() {
+        return Ok(Some(client.clone()));
+    }
+    let root = or_root(root);
+    let Some((mut acl, _)) = Box::pin(client.get_acl(root)).await? else {
+        return Ok(None);
+    };
+
+    if acl.iter().any(is_masked) {
+        let problem = "cannot copy its ACL to new znodes, because only clients with the admin permission may read its \
+                       digests; pass the ACL with --acl, or as the client's default";
+        return Err(ClientError::invalid_data(root, problem));
+    }
+    // ClickHouse Keeper reports the open ACL as an empty list, which no request may contain.
+    if acl.is_empty() {
+        acl.push(Acl::open());
+    }
+    Ok(Some(client.with_acl(acl)))
+}
+
+/// Like [`inherit`], but creates a missing `root` and its ancestors with `mode`.
+pub(crate) async fn inherit_or_create(client: &Client, root: &str, mode: CreateMode) -> Result<Client, ClientError> {
+    loop {
+        if let Some(creator) = inherit(client, root).await? {
+            return Ok(creator);
+        }
+        Box::pin(client.ensure(root, mode)).await?;
+    }
+}
+
+/// Returns the handle with which to create znodes below the persistent znode `root`.
+pub(crate) async fn creator_below(client: &Client, root: &str) -> Result<Client, ClientError> {
+    inherit_or_create(client, root, CreateMode::Persistent).await
+}
+
+/// Returns the mode of a parent that is needed only while it has children. A parent that protects them is persistent,
+/// because its ACL would be deleted with a container.
+pub(crate) fn transient_parent_mode(client: &Client) -> CreateMode {
+    if client.default_acl() == [Acl::open()] {
+        CreateMode::Container
+    } else {
+        CreateMode::Persistent
+    }
+}
+
+/// Returns whether the server has replaced the hash in `entry`, as in `digest:amy:x`.
+fn is_masked(entry: &Acl<'_>) -> bool {
+    let is_digest = entry.id.scheme.as_deref() == Some("digest");
+    is_digest && entry.id.id.as_deref().is_some_and(|id| id.ends_with(":x"))
+}
