@@ -47,6 +47,9 @@ impl FromStr for Fault {
     }
 }
 
+/// Adjusts the process of a fault command before it starts, for example its environment.
+pub type PrepareCommand = fn(&mut Command) -> &mut Command;
+
 /// The result of one fault command.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct FaultResult {
@@ -70,7 +73,7 @@ impl Faults {
     ///
     /// # Errors
     /// If a thread cannot be started.
-    pub fn begin(faults: &[Fault], stop: &Arc<AtomicBool>) -> io::Result<Faults> {
+    pub fn begin(faults: &[Fault], prepare: PrepareCommand, stop: &Arc<AtomicBool>) -> io::Result<Faults> {
         let begin = Instant::now();
         let all = Faults::default();
         for fault in faults.iter().cloned() {
@@ -78,7 +81,7 @@ impl Faults {
             let stop = Arc::clone(stop);
             thread::Builder::new()
                 .name("fault".to_owned())
-                .spawn(move || run(fault, begin, &steps, &stop))?;
+                .spawn(move || run(fault, prepare, begin, &steps, &stop))?;
         }
         Ok(all)
     }
@@ -93,7 +96,7 @@ impl Faults {
 }
 
 /// Waits until the fault is due, runs its command, and records the result in `steps`.
-fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &AtomicBool) {
+fn run(fault: Fault, prepare: PrepareCommand, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &AtomicBool) {
     while begin.elapsed() < fault.at {
         if stop.load(Ordering::Relaxed) {
             return;
@@ -102,7 +105,7 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &Ato
     }
 
     // Standard output is reserved for the benchmark's results.
-    let spawn_result = Command::new("sh")
+    let spawn_result = prepare(&mut Command::new("sh"))
         .arg("-c")
         .arg(&fault.command)
         .stdin(Stdio::null())
@@ -150,7 +153,7 @@ mod tests {
     #[test]
     fn commands_run_in_order_and_report_their_results() {
         let faults = ["0.1=exit 3", "0=true"].map(|fault| fault.parse().unwrap());
-        let faults = Faults::begin(&faults, &Arc::default()).unwrap();
+        let faults = Faults::begin(&faults, |command| command, &Arc::default()).unwrap();
         let has_ended = |step: &FaultResult| step.problem.as_deref() != Some(STILL_RUNNING);
         let steps = loop {
             let steps = faults.steps();

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, fs, io, thread};
 
+use output::terminal::escape_field;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tuning::probe::{self, Percentiles, SYNC_BYTES};
@@ -150,6 +151,7 @@ impl fmt::Display for Host {
             sync_us,
             rest_us,
         } = self;
+        let [cpu, kernel, load_average] = [cpu, kernel, load_average].map(escape_field);
         write!(f, "{cpus} CPUs ({cpu}), Linux {kernel}, load average {load_average}; ")?;
         if *rest_us > 0 {
             write!(f, "every {rest_us} us: ")?;

@@ -11,7 +11,7 @@ use client::error::describe_code;
 use runtime::RuntimeError;
 use rustls::ClientConfig;
 
-use crate::fault::Fault;
+use crate::fault::{Fault, PrepareCommand};
 use crate::hdr::HdrLog;
 use crate::meeting::error::MeetingError;
 use crate::session::Lost;
@@ -58,6 +58,8 @@ pub struct Load {
     pub p99_max: Option<Duration>,
     /// The faults to inject during a measurement.
     pub faults: Vec<Fault>,
+    /// Called for the process of each fault, so that the caller can remove credentials from its environment.
+    pub prepare_fault: PrepareCommand,
     /// The HdrHistogram log. The caller that created it must finish it.
     pub log: Option<Arc<HdrLog>>,
     /// Whether to keep the test znodes afterwards.
@@ -96,6 +98,7 @@ impl Load {
             time: Duration::from_secs(10),
             p99_max: None,
             faults: Vec::new(),
+            prepare_fault: |command| command,
             log: None,
             keep: false,
             seed: random::bits(),

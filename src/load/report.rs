@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use output::terminal::escape_field;
 use serde::{Deserialize, Serialize};
 
 use crate::count::{Disconnects, Tally};
@@ -311,7 +312,12 @@ impl Measurement {
     }
 
     fn write(&self, f: &mut fmt::Formatter<'_>, host: &Host) -> fmt::Result {
-        writeln!(f, "{}, {}, latency in ms:", self.mix, self.pace)?;
+        writeln!(
+            f,
+            "{}, {}, latency in ms:",
+            escape_field(&self.mix),
+            escape_field(&self.pace)
+        )?;
         let mut rows = Vec::new();
         for (name, stats) in &self.operations {
             rows.push(Row {
@@ -352,8 +358,10 @@ struct Row<'f> {
 
 /// Writes a table with one line per row.
 fn write_table(f: &mut fmt::Formatter<'_>, rows: &[Row<'_>]) -> fmt::Result {
-    let name_lens = rows.iter().map(|row| row.name.chars().count());
-    let width = name_lens.max().unwrap_or_default();
+    let names: Vec<String> = rows.iter().map(|row| escape_field(&row.name)).collect();
+    let name_lens = names.iter().map(|name| name.chars().count());
+    // A formatter panics if a width does not fit into 16 bits.
+    let width = name_lens.max().unwrap_or_default().min(usize::from(u16::MAX));
     write!(
         f,
         "{:<width$} {:>10} {:>10} {:>8} {:>6}",
@@ -364,12 +372,12 @@ fn write_table(f: &mut fmt::Formatter<'_>, rows: &[Row<'_>]) -> fmt::Result {
     }
     write!(f, " {:>7} {:>7}", "x p50", "x p99")?;
 
-    for row in rows {
+    for (name, row) in names.iter().zip(rows) {
         let stats = row.stats;
         write!(
             f,
             "\n{:<width$} {:>10} {:>10.0} {:>8} {:>6}",
-            row.name, stats.answers, stats.per_second, stats.refused, stats.lost
+            name, stats.answers, stats.per_second, stats.refused, stats.lost
         )?;
         for (quantile, _) in QUANTILES {
             write!(f, " {:>8.3}", millis(stats.quantile_ns(quantile)))?;
@@ -440,12 +448,12 @@ pub fn unique<T: Ord + Copy>(all: impl Iterator<Item = T>) -> Vec<T> {
 impl fmt::Display for Comparison<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for mix in self.mixes() {
-            writeln!(f, "{mix}, latency in ms:")?;
+            writeln!(f, "{}, latency in ms:", escape_field(mix))?;
             write_table(f, &self.rows(mix))?;
             writeln!(f)?;
         }
         for (name, run) in self.0 {
-            writeln!(f, "{name}: {}", run.host)?;
+            writeln!(f, "{}: {}", escape_field(name), run.host)?;
         }
         Ok(())
     }
@@ -454,9 +462,9 @@ impl fmt::Display for Comparison<'_> {
 impl fmt::Display for Outages {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for FaultResult { at_s, command, problem } in &self.steps {
-            write!(f, "at {at_s:.3} s: {command}")?;
+            write!(f, "at {at_s:.3} s: {}", escape_field(command))?;
             if let Some(problem) = problem {
-                write!(f, ": {problem}")?;
+                write!(f, ": {}", escape_field(problem))?;
             }
             writeln!(f)?;
         }
@@ -518,6 +526,19 @@ pub(super) mod tests {
         assert!(report.to_string().contains("   200.1    20.0\n"), "{report}");
         report.host.sync_us = None;
         assert!(!report.to_string().contains("200.1"), "{report}");
+    }
+
+    /// A result file may come from anywhere.
+    #[test]
+    fn no_text_of_a_report_adds_a_line_or_an_escape_sequence() {
+        let json = serde_json::to_string(&report(2_000)).unwrap();
+        let forged = json.replace("set", r"\n\u001b").replace("<CPU>", r"\n\u001b");
+        let [plain, forged] = [json, forged].map(|json| serde_json::from_str::<Report>(&json).unwrap());
+
+        let text = Comparison(&[("\n", &forged)]).to_string();
+        let line_count = Comparison(&[("a", &plain)]).to_string().lines().count();
+        assert_eq!(text.lines().count(), line_count, "{text}");
+        assert!(!text.contains('\x1b'), "{text}");
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl<'l> Team<'l> {
     /// Measures one round with its faults, and passes each second to `on_second`.
     pub async fn measure(&self, round: Round, on_second: impl Fn(&SecondStats)) -> Result<MixResult, LoadError> {
         let load = self.load;
-        let faults = Faults::begin(&load.faults, &load.stop).map_err(LoadError::Thread)?;
+        let faults = Faults::begin(&load.faults, load.prepare_fault, &load.stop).map_err(LoadError::Thread)?;
         let steal = StealTimer::start();
         let mut collector = Collector::new(round.begin, &load.servers, self.threads.len(), load.log.clone());
         let mut sessions = vec![Vec::new(); self.threads.len()];

@@ -31,7 +31,7 @@ use signal_hook::flag;
 use crate::error::fail;
 use crate::exit::Exit;
 use crate::options::client::KERBEROS;
-use crate::options::credentials::{Auth, Credentials};
+use crate::options::credentials::{Auth, Credentials, without_credentials};
 use options::{Options, OptionsError, PRESETS};
 
 /// The file name that means stdout.
@@ -197,6 +197,7 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
     )?;
     let access = access(&options, arguments.credentials)?;
     let mut load = options.load()?;
+    load.prepare_fault = without_credentials;
 
     // Create the output files first, so that an invalid path does not waste a whole run.
     if let Some(path) = &arguments.hdr {

@@ -12,6 +12,7 @@ use runtime::task_limit::explain_limit;
 use super::error::DevError;
 use super::setup::{CONFIG_FILE, MemberSetup, Ports};
 use crate::job::sys::kill_on_parent_exit;
+use crate::options::credentials::without_credentials;
 
 const LOG_FILE: &str = "server.log";
 /// How much of the log an error includes.
@@ -63,7 +64,7 @@ impl Member {
             .arg("server")
             .args(&self.defines)
             .arg(self.directory.join(CONFIG_FILE));
-        command
+        without_credentials(&mut command)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
