@@ -96,6 +96,8 @@ pub struct Setup {
     pub workload: Workload,
     /// The operator's backup.
     pub backup: Backup,
+    /// The last transaction of a periodic backup, which it reports to each server that starts.
+    pub backup_position: Option<u64>,
     /// The client that is a [`Visitor`], if any.
     pub visitor: Option<NodeId>,
     /// Whether a script controls the only client. The checks then ignore what transactions change.
@@ -164,6 +166,7 @@ impl Setup {
             has_slow_work: false,
             switches_overlap: false,
             backup: Backup::default(),
+            backup_position: None,
             visitor: None,
             is_scripted: false,
             recipes: None,

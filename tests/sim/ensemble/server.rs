@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use data_dir::host::Host as _;
 use data_dir::recovery::data_paths::DataPaths;
+use futures_lite::future;
 use output::cause::with_cause;
 use process::dump::ThreadDump;
 use process::signals::{Stop, StopReason};
 use server::executor::ExecutorContext;
 use server::start::run_executors;
+use shared::channels::BackupPosition;
 use storage::Disk as _;
 use tree::tree::Tree;
 
@@ -125,7 +127,7 @@ impl Server {
                 remedy::apply(remedy, loaded.config, setup.backup.clone()),
             ),
             None => {
-                let serving = serve(loaded, stop.clone());
+                let serving = serve(loaded, stop.clone(), setup.backup_position);
                 let main = check_exit(serving, context.id(), setup.clone());
                 Program::new(setup, context, main)
             }
@@ -268,7 +270,7 @@ async fn check_exit(serving: impl Future<Output = Result<(), String>>, node: Nod
 }
 
 /// Runs the server until it stops. An error has the text that an operator would read.
-async fn serve(loaded: LoadedServer, stop: Stop) -> Result<(), String> {
+async fn serve(loaded: LoadedServer, stop: Stop, backup_position: Option<u64>) -> Result<(), String> {
     let LoadedServer {
         config,
         added,
@@ -286,7 +288,16 @@ async fn serve(loaded: LoadedServer, stop: Stop) -> Result<(), String> {
         member_list_text,
         ..context
     };
-    run_executors::<SimHost>(&plan, context, &ThreadDump::default())
+    let positions = context.backups.positions.clone();
+    let report_position = async {
+        if let Some(after) = backup_position.map(ids::Zxid::from_u64) {
+            positions.request(BackupPosition { backup: 1, after }).await;
+        }
+        future::pending().await
+    };
+    let dump = ThreadDump::default();
+    let running = Box::pin(run_executors::<SimHost>(&plan, context, &dump));
+    future::or(running, report_position)
         .await
         .map_err(|error| with_cause(&error))
 }

@@ -1,4 +1,7 @@
-//! Snapshots that `autopurge.snapRetainCount` retains are removed only if writes need their space.
+//! Snapshots that `autopurge.snapRetainCount` retains are removed only if writes need their space, and the log
+//! that a backup needs is kept.
+
+use sim::faults::Crash;
 
 use super::*;
 
@@ -108,4 +111,30 @@ fn a_held_snapshot_is_closed_before_it_is_removed_for_its_space() {
         assert!(is_removed);
         assert!(!server.disk(0, |disk| disk.is_held(&file)));
     });
+}
+
+/// Regression: a restart made the server forget its backups, so it purged the log that the next run needed.
+#[test]
+fn the_log_for_a_backup_is_kept_after_a_power_cut() {
+    for backup_position in [None, Some(0)] {
+        for_seeds(3, |seed| {
+            let mut server = SimEnsemble::prepare(seed, 1, Settings::with(&["snapCount=2"]));
+            server.change_setup(|setup| setup.backup_position = backup_position);
+            server.restart(&[0]);
+            server.create(0, "/v", b"");
+            server.run_for(SECOND);
+            let first_segment = server.files(0, "segment.").remove(0);
+
+            server.change_setup(|setup| setup.backup_position = None);
+            server.lift(server.crash(0, Crash::Power));
+            let mut session = server.session(0);
+            for _ in 0..40 {
+                session.set("/v", &[7; VALUE_LEN], ANY_VERSION).expect("it serves");
+                server.run_for(100 * MILLI);
+            }
+
+            let is_kept = server.files(0, "segment.").contains(&first_segment);
+            assert_eq!(is_kept, backup_position.is_some());
+        });
+    }
 }
