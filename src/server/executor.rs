@@ -64,13 +64,14 @@ use crate::link::LinkSettings;
 use crate::link::configure::server_link_settings;
 use crate::link::links::Links;
 use crate::link::messages::{HeartbeatEnds, LinkEnds};
+use crate::log::LogTasks;
+use crate::log::backup_retention::BackupRetention;
 use crate::log::backup_source::serve_log_ranges;
 use crate::log::backup_start::serve_starts;
 use crate::log::downgrade::leave_gapped_segments;
 use crate::log::pacer::{CommitPath, Pacer};
 use crate::log::scrub::Scrubber;
 use crate::log::wait::{RecentLoad, WaitRule};
-use crate::log::{LogTasks, backup_retention};
 use crate::mailbox::messages::{FromLog, ToLog};
 use crate::mailbox::{Inlet, Outlet};
 use crate::monitor;
@@ -344,7 +345,8 @@ impl<H: Host> ExecutorState<H> {
         runtime::spawn(serve_starts(disk.clone(), Rc::clone(&store), starts)).detach();
         let positions = context.backups.positions.clone();
         let held_max_bytes = u64::from(storage.backup_log_max_mib) << 20;
-        runtime::spawn(backup_retention::hold_log(Rc::clone(&log), positions, held_max_bytes)).detach();
+        let retention = BackupRetention::restore(Rc::clone(&log), disk.clone(), store.paths().base, held_max_bytes);
+        runtime::spawn(retention.run(positions)).detach();
         Scrubber::start(disk, storage.scrub, Rc::clone(&store), Arc::clone(&context.shared));
 
         let ended = Rc::new(Notify::default());
