@@ -80,6 +80,14 @@ pub struct BackupRound {
     pub has_no_log: bool,
 }
 
+impl BackupRound {
+    /// Returns whether states are missing between this round and the previous one. A server without a log never
+    /// provides them, so it leaves no gap in that sense.
+    pub fn leaves_gap(&self) -> bool {
+        self.is_new_timeline && !self.has_no_log
+    }
+}
+
 /// Runs the rounds of one backup.
 pub struct BackupRunner {
     /// Members of one ensemble. The one that worked last is first.

@@ -3,9 +3,12 @@
 pub mod backup;
 mod backup_damage;
 mod backup_source;
+pub mod gaps;
 mod import;
 mod interrupted;
 mod java_data;
+mod limits;
+mod local_time;
 mod migration;
 mod ownership;
 mod restored_ensemble;

@@ -21,6 +21,7 @@ use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode};
 
 use tempfile::TempDir;
 
+use super::gaps::backup_with_gap;
 use crate::command_line::assertions::{assert_contains, assert_failed, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::durability::saved::{fill, long_session};
@@ -150,8 +151,7 @@ fn each_state_of_a_backup_can_be_restored() {
     );
 
     let new_history = dump(&server);
-    let third = backup(admin, &backups).expect_success("a backup");
-    assert_contains(&third.stderr, "a new timeline begins");
+    backup_with_gap(admin, &backups);
     assert_eq!(restore(&mut server, &backups, "newest").difference(&new_history), None);
 
     let old_history = restore(&mut server, &backups, &reached_zxid(&second));
@@ -243,13 +243,13 @@ fn an_ensemble_is_restored_member_by_member() {
         has_caught_up(backups.path(), ensemble.member(0))
     });
 
+    drop(following);
     restore_members(&mut ensemble, backups.path(), &at);
     ensemble.wait_until_all_serve();
 
     // Before its first write, the restored ensemble's zxid is below the backup's. This used to make `backup` reject the
     // ensemble.
-    drop(following);
-    let continued = backup(admin, backups.path()).expect_success("a backup of the restored ensemble");
+    let continued = backup_with_gap(admin, backups.path());
     assert_lacks(&continued.stderr, "shares no node");
     assert_eq!(reached_zxid(&continued), at);
     assert_eq!(ensemble.check_equal().difference(&before), None);
@@ -415,7 +415,7 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
 
     // The restore starts a second timeline, so the missed time now lies between two timelines.
     restore(&mut server, &backups, "newest");
-    backup(admin, &backups).expect_success("a backup");
+    backup_with_gap(admin, &backups);
     check_refused("in a gap");
     assert_eq!(cli_on_backup(&backups, &format!("get /a @{idle}")).stdout, "1\n");
 
@@ -595,6 +595,5 @@ fn a_first_backup_after_an_import_is_continued_only_by_the_same_data() {
     }
 
     let _other_session = Session::open(other_server.address());
-    let second = backup(other_admin, &foreign).expect_success("the second backup");
-    assert_contains(&second.stderr, NEW_TIMELINE);
+    backup_with_gap(other_admin, &foreign);
 }

@@ -17,6 +17,7 @@ use tempfile::TempDir;
 use crate::backups::backup::{
     Following, backup, cli_on_backup, paths_below, restore, restore_elsewhere, start, unpack_saved_backup, zxid,
 };
+use crate::backups::gaps::{assert_gap, backup_with_gap};
 use crate::command_line::assertions::{assert_contains, assert_failed, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper, ringkeeper_line};
 use crate::command_line::exit_code;
@@ -92,14 +93,15 @@ impl Fixture {
                     .expect("the server serves");
             }
             let line = format!("backup --snapshot-every {snapshot_every} --server {admin}");
-            ringkeeper_line(&line, Some(&backups)).expect_success("a backup");
+            ringkeeper_line(&line, Some(&backups))
         };
 
-        write_and_back_up(&server, "old", "1d");
+        write_and_back_up(&server, "old", "1d").expect_success("a backup");
         restore(&mut server, &backups, "newest");
         // The first of these backups starts the current timeline, and the third takes its second snapshot.
-        for (prefix, snapshot_every) in [("a", "1d"), ("b", "1d"), ("c", "0s"), ("d", "1d")] {
-            write_and_back_up(&server, prefix, snapshot_every);
+        assert_gap(&write_and_back_up(&server, "a", "1d"));
+        for (prefix, snapshot_every) in [("b", "1d"), ("c", "0s"), ("d", "1d")] {
+            write_and_back_up(&server, prefix, snapshot_every).expect_success("a backup");
         }
 
         let full_summary = summary(&restore_elsewhere(&backups, "newest", "").expect_success("restore"));
@@ -442,7 +444,7 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     fixture.assert_restores(&fixture.backups, "refused");
 
     let words = ["backup", "--allow-older", "--server", &fixture.admin.to_string()];
-    ringkeeper(&words, Some(&fixture.backups)).expect_success("a backup");
+    assert_gap(&ringkeeper(&words, Some(&fixture.backups)));
     let restored = restore_elsewhere(&fixture.backups, "newest", "").expect_success("restore");
     assert_contains(&restored.stderr, "an older one reaches");
 
@@ -481,7 +483,7 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
         session.create(path, b"", PERSISTENT).expect("the server serves");
     }
 
-    let taken = backup(admin, &backups).expect_success("a backup");
+    let taken = backup_with_gap(admin, &backups);
     prune_old_states(&backups);
     assert_eq!(cli_on_backup(&real, "get /a").stdout, "real\n");
     assert_contains(&taken.stderr, "shares no node");
@@ -496,7 +498,7 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
 
     // The restored server continues the real data, so the first timeline may now be pruned.
     restore(&mut server, &real, &at);
-    backup(admin, &backups).expect_success("a backup");
+    backup_with_gap(admin, &backups);
     prune_old_states(&backups);
     assert!(!real.exists());
     assert!(!restore_warns());

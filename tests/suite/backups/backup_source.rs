@@ -15,6 +15,7 @@ use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
 use crate::backups::backup::{Following, backup, cli_on_backup, paths_below, restore_elsewhere};
+use crate::backups::gaps::backup_with_gap;
 use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_failed};
 use crate::command_line::commands::{ringkeeper, ringkeeper_line};
@@ -161,8 +162,14 @@ struct LaggingBackup {
 }
 
 impl LaggingBackup {
-    /// Takes a backup, and writes until the server has purged snapshots and would have purged several segments.
     fn new(settings: Settings) -> LaggingBackup {
+        let lagging = LaggingBackup::start(settings);
+        lagging.fall_behind();
+        lagging
+    }
+
+    /// Starts the server, and takes a backup.
+    fn start(settings: Settings) -> LaggingBackup {
         let admin = free_address();
         let settings = settings
             .admin_port(admin)
@@ -175,7 +182,13 @@ impl LaggingBackup {
         let mut session = long_session(server.address());
         session.create("/a", b"", PERSISTENT).expect("the server serves");
         backup(admin, &backups).expect_success("a backup");
+        LaggingBackup { server, admin, backups }
+    }
 
+    /// Writes until the server has purged snapshots and would have purged several segments.
+    fn fall_behind(&self) {
+        let server = &self.server;
+        let mut session = long_session(server.address());
         // These 12 MB fill more than five log segments of 2 MiB.
         for _ in 0..200 {
             session.set("/a", &[7; 60_000], ANY_VERSION).expect("the server serves");
@@ -187,7 +200,6 @@ impl LaggingBackup {
             session.set("/a", b"", ANY_VERSION).expect("the server serves");
             snapshot_count() >= before + 5
         });
-        LaggingBackup { server, admin, backups }
     }
 
     fn back_up(&self) -> Finished {
@@ -212,11 +224,22 @@ fn the_server_keeps_the_log_for_a_backup_until_it_is_fetched() {
     });
 }
 
+/// Regression: a restart made the server forget the backup.
+#[test]
+fn the_server_keeps_the_log_for_a_backup_across_a_restart() {
+    let mut lagging = LaggingBackup::start(Settings::new());
+    lagging.server.kill();
+    lagging.server.restart();
+    lagging.fall_behind();
+    assert_eq!(lagging.back_up().stderr, "");
+}
+
 #[test]
 fn the_log_that_is_kept_for_a_backup_is_bounded() {
     let lagging = LaggingBackup::new(Settings::new().line("ringkeeper.backup.retainLogMb", 4));
 
-    assert_contains(&lagging.back_up().stderr, "a new timeline begins");
+    backup_with_gap(lagging.admin, &lagging.backups);
+    assert_eq!(lagging.back_up().stderr, "", "the gap is reported once");
     assert_eq!(cli_on_backup(&lagging.backups, "get /a").stdout, "\n");
 }
 

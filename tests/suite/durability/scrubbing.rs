@@ -304,8 +304,7 @@ fn a_backup_reports_the_gap_that_a_damaged_segment_leaves() {
     overwrite(&segment, offset);
     wait_until_healed(&server);
 
-    let second = backup(admin, &backups).expect_success("a backup");
-    assert!(second.stderr.contains("a new timeline begins"), "{}", second.stderr);
+    crate::backups::gaps::backup_with_gap(admin, &backups);
     let read = cli_on_backup(&backups, &format!("get {CLOSED_SEGMENT_ZNODE}"));
     assert_eq!(read.stdout.len(), VALUE.len() + "\n".len());
 }
