@@ -32,8 +32,8 @@ const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after a failure that needs an operator, such as a full disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-const NEW_TIMELINE: &str = "no server's log continues where the backup ended, so a new timeline begins. That is expected \
-                            after a restore; otherwise the states in between are missing";
+const NEW_TIMELINE: &str = "no server's log continues where the backup ended, so a new timeline begins. It has the \
+                            current state, but the states in between are missing. That is expected after a restore";
 const AFTER_DAMAGE: &str = "the backup was damaged. It now has the newest state again: check its disk, and run \
                             `ringkeeper verify` for the older states";
 
@@ -46,7 +46,7 @@ const AFTER_DAMAGE: &str = "the backup was damaged. It now has the newest state 
 /// ZooKeeper 3.9 can be backed up too. It does not provide its log, so each run takes a new snapshot.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits with 1 if no server is in contact with a leader, if damage was found in the backup, or if the backup does not reach back as far as --since.
+    after_help = "Exits with 1 if no server is in contact with a leader, if damage was found in the backup, if the run leaves a gap in the backup, or if the backup does not reach back as far as --since.
 
 Examples:
   ringkeeper backup /backup/zookeeper
@@ -178,16 +178,21 @@ async fn run_once(runner: &mut BackupRunner, since: Option<Since>) -> ExitCode {
         Err(error) => return fail(Exit::Unexpected, error),
     };
     print_summary(&round);
+    if round.leaves_gap() {
+        errln!("error: {NEW_TIMELINE}");
+    }
     if let Some(since) = since
         && let Err(error) = since::report(runner, since, round.last, |start| outln!("since      {start}"))
     {
         return fail(Exit::Unexpected, error);
     }
 
-    if damage.is_empty() {
-        Exit::Success.into()
-    } else {
+    if !damage.is_empty() {
         fail(Exit::Unexpected, AFTER_DAMAGE)
+    } else if round.leaves_gap() {
+        Exit::Unexpected.into()
+    } else {
+        Exit::Success.into()
     }
 }
 
@@ -298,8 +303,8 @@ fn log(round: &BackupRound) {
             tracing::warn!("the server does not provide its log: later writes are backed up only by the next snapshot");
         }
     }
-    if round.is_new_timeline && !round.has_no_log {
-        tracing::warn!("{NEW_TIMELINE}");
+    if round.leaves_gap() {
+        tracing::error!("{NEW_TIMELINE}");
     }
     if round.pruned > 0 {
         tracing::info!(files = round.pruned, "pruned old files");
@@ -307,9 +312,6 @@ fn log(round: &BackupRound) {
 }
 
 fn print_summary(round: &BackupRound) {
-    if round.is_new_timeline && !round.has_no_log {
-        errln!("warning: {NEW_TIMELINE}");
-    }
     if let Some(zxid) = round.snapshot {
         outln!("snapshot   zxid {zxid}");
     }

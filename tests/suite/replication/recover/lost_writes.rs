@@ -346,7 +346,7 @@ fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup(
 
     // The state in `older` lacks the last transaction of `timeline`, so the next backup begins a second timeline.
     restore_from(older.path());
-    backup(admin, backups.path()).expect_success("backup");
+    crate::backups::gaps::backup_with_gap(admin, backups.path());
     restore_from(backups.path());
     assert_lock_passes_on(address, &session, || restore_from(&timeline));
 }
