@@ -23,8 +23,9 @@ use proto::quorum::{Decoder, Limits, RawPacket, encode_head, encode_tail, kind};
 use proto::record::ControlEnvelope;
 use tree::acl::Identity;
 use tree::digest::DigestCheck;
+use tree::password::PasswordKind;
 use zab::leader::Priority;
-use zab::message::Packet;
+use zab::message::{Hello, Packet};
 
 use incoming::PacketParts;
 use outgoing::Outgoing;
@@ -65,6 +66,13 @@ pub struct ForwardedRequest {
 pub enum PeerPacket {
     /// A packet of the Zab protocol. A received one is never a [`Packet::Pong`].
     Zab(Packet),
+    /// A learner's first packet, with capabilities that depend on its settings. It is received as [`Packet::Hello`].
+    Hello {
+        /// What Zab reports.
+        hello: Hello,
+        /// The kind of password that the learner's settings allow.
+        passwords: PasswordKind,
+    },
     /// A learner's reply to PING.
     Pong {
         /// The zxid from the PING.
@@ -111,6 +119,9 @@ pub enum PeerPacket {
     /// A learner has received data that it cannot acknowledge yet. Sent only to a leader that announces
     /// [`Capabilities::KNOWS_PROGRESS`].
     Progress,
+    /// The leader reports which kind of password new sessions get. Sent only to a learner that announces
+    /// [`Capabilities::SECRET_PASSWORDS`].
+    Passwords(PasswordKind),
     /// The leader asks a follower that announces [`Capabilities::PROBES`] to connect to this member's quorum port.
     Probe(Sid),
     /// A follower reports the result of a `Probe`.

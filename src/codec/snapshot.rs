@@ -381,8 +381,9 @@ pub fn fuzz_snapshot(bytes: &[u8]) {
     let in_pieces = reencode(bytes, small_piece_len);
     assert_eq!(at_once, in_pieces);
 
-    // The ACL list under this key stores the gaps in the zxids. The loader parses that list, so fuzz the parser too.
+    // The ACL lists under these keys store gaps and passwords. The loader parses them, so fuzz those parsers too.
     let gaps_key = i64::MIN;
+    let password_key = i64::MIN + 1;
     let hash_seed = 0;
     let expected_nodes = 0;
     let mut decoder = Decoder::new();
@@ -391,6 +392,7 @@ pub fn fuzz_snapshot(bytes: &[u8]) {
     while let Ok(Some(item)) = decoder.next_item() {
         if let Item::Acl { list, .. } = item {
             loader.acl(gaps_key, &list);
+            loader.acl(password_key, &list);
         }
     }
 

@@ -4,9 +4,11 @@
 //! session i64, cxid i32, zxid i64, time i64 (ms since 1970), type i32     TxnHeader, 32 bytes
 //! record by type                                                         absent for an old closeSession
 //! version i32 = 2, digest i64                                            TxnDigest, optional
+//! "RKPW", 16 bytes                                                       a createSession's password hash, optional
 //! ```
 //!
 //! The parts have no lengths of their own; only the enclosing record has one. A digest is read if 12 bytes remain.
+//! ZooKeeper and earlier versions of Ringkeeper ignore the hash, or take it for a digest of an unknown version.
 //!
 //! Invariant: `decode(encode(txn)) == txn`. The reverse also holds, except for a failed multi that a leader resent from
 //! memory, whose operations have extra bytes after their error code.
@@ -20,6 +22,7 @@ use proto::jute::{Reader, Record, Writer, write_fixed};
 use proto::opcode::OpCode;
 use proto::record as wire;
 use tree::acl::{Acl, AclList};
+use tree::password::PasswordHash;
 use tree::request::CreateKind;
 use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp, data_for_txn};
 
@@ -33,6 +36,9 @@ const HEADER_LEN: usize = 32;
 
 /// Length of a digest's version and value.
 const DIGEST_LEN: usize = 12;
+
+/// Precedes the hash of a session's password.
+const PASSWORD_MARKER: [u8; 4] = *b"RKPW";
 
 /// The parent cversion used for very old create records, which do not have that field.
 const PARENT_CVERSION_UNKNOWN: i32 = -1;
@@ -54,6 +60,23 @@ pub fn encode(txn: &Txn, out: &mut Vec<u8>) {
             fields.i64(digest.cast_signed());
         });
     }
+    if let TxnOp::CreateSession { password_hash, .. } = txn.op {
+        encode_password_hash(password_hash, &mut writer);
+    }
+}
+
+/// Appends the hash of a new session's password, if it has one. This ends a transaction or a forwarded request.
+pub fn encode_password_hash(hash: Option<PasswordHash>, writer: &mut Writer<'_>) {
+    if let Some(hash) = hash {
+        writer.raw(&PASSWORD_MARKER);
+        writer.raw(&hash.to_bytes());
+    }
+}
+
+/// Returns the hash of a new session's password, if `rest` ends with one. `rest` is what follows the timeout.
+pub fn decode_password_hash(rest: &[u8]) -> Option<PasswordHash> {
+    let (before, hash) = rest.split_last_chunk()?;
+    before.ends_with(&PASSWORD_MARKER).then(|| PasswordHash::new(*hash))
 }
 
 /// Decodes the transaction that fills `entry`. If `entry` lies within `frame`, small values share its memory.
@@ -89,7 +112,7 @@ fn decode_digest(reader: &mut Reader<'_>) -> Result<Option<u64>, DecodeError> {
 fn encode_op(op: &TxnOp, writer: &mut Writer<'_>) {
     match op {
         TxnOp::Error(code) => writer.i32(*code),
-        TxnOp::CreateSession { timeout_ms } => writer.i32(*timeout_ms),
+        TxnOp::CreateSession { timeout_ms, .. } => writer.i32(*timeout_ms),
         TxnOp::CloseSession { paths } => encode_paths(paths.as_deref(), writer),
         TxnOp::Create(create) => encode_create(create, writer),
         TxnOp::Delete { path } | TxnOp::DeleteContainer { path } => writer.string(Some(path)),
@@ -162,6 +185,7 @@ fn decode_op(txn_type: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> R
     Ok(match OpCode::from_wire(txn_type) {
         Some(OpCode::CreateSession) => TxnOp::CreateSession {
             timeout_ms: reader.i32()?,
+            password_hash: decode_password_hash(reader.rest()),
         },
         Some(OpCode::CloseSession) => TxnOp::CloseSession {
             paths: decode_paths(reader)?,

@@ -22,6 +22,8 @@ pub struct AddedSettings {
     pub leader_priority: u8,
     /// `observerMasterPort`: the port on which a voter accepts ZooKeeper observers, if any.
     pub observer_master_port: Option<u16>,
+    /// Whether `ringkeeper.sessionPasswords` is `secret`.
+    pub allows_secret_passwords: bool,
     multi_read: MultiReadLimits,
     bootstrap_needs_all: bool,
     early_commit: EarlyCommit,
@@ -88,6 +90,7 @@ impl AddedSettings {
             keeper_extensions: extensions(&settings),
             leader_priority: settings.int("ringkeeper.leaderPriority"),
             observer_master_port: settings.int_over_zero("observerMasterPort"),
+            allows_secret_passwords: &*settings.text("ringkeeper.sessionPasswords") == "secret",
             multi_read: MultiReadLimits {
                 reads: settings.int_over_zero("multiRead.maxOps"),
                 bytes: settings.int_over_zero("multiRead.maxResponseBytes"),

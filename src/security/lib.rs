@@ -7,3 +7,4 @@ pub mod certificates;
 pub mod control;
 pub mod login;
 pub mod revocations;
+pub mod session_password;

@@ -355,6 +355,7 @@ impl<T: Send + 'static> Inlet<T> {
     }
 }
 
+mod handshakes;
 pub mod messages;
 #[cfg(test)]
 mod tests;

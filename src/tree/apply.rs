@@ -19,6 +19,7 @@ use crate::built_in::{CONFIG, CONFIG_VERSION, is_built_in};
 use crate::code::Code;
 use crate::effects::{ChangeKind, Effects};
 use crate::node_hashes::{DigestChange, NodeHashes};
+use crate::password::SessionPassword;
 use crate::path;
 use crate::path_cursor::PathCursor;
 use crate::quota::usage::Quotas;
@@ -128,6 +129,9 @@ impl Applier<'_> {
             },
             TxnOp::Error(code) => {
                 self.record_if_resume(txn);
+                if txn.is_retirement() {
+                    self.sessions.retire_password(txn.session);
+                }
                 OpResult::Error(*code)
             }
             op => self.apply_op(op),
@@ -175,8 +179,12 @@ impl Applier<'_> {
     fn apply_op<'t>(&mut self, op: &'t TxnOp) -> OpResult<'t> {
         match op {
             TxnOp::Error(code) => OpResult::Error(*code),
-            &TxnOp::CreateSession { timeout_ms } => {
-                self.sessions.open(self.header.session, timeout_ms);
+            &TxnOp::CreateSession {
+                timeout_ms,
+                password_hash,
+            } => {
+                self.sessions
+                    .open(self.header.session, timeout_ms, SessionPassword::new(password_hash));
                 OpResult::SessionCreated { timeout_ms }
             }
             TxnOp::CloseSession { paths } => {

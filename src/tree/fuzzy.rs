@@ -246,7 +246,7 @@ fn malformed_ops() -> impl Strategy<Value = TxnOp> {
         2 => (odd_paths(), odd_data(), odd_numbers()).prop_map(set_data),
         1 => (odd_paths(), odd_numbers()).prop_map(set_acl),
         1 => (odd_paths(), odd_numbers()).prop_map(|(path, version)| TxnOp::Check { path, version }),
-        1 => odd_numbers().prop_map(|timeout_ms| TxnOp::CreateSession { timeout_ms }),
+        1 => odd_numbers().prop_map(|timeout_ms| TxnOp::CreateSession { timeout_ms, password_hash: None }),
         1 => prop::option::of(vec(odd_paths(), 0..4)).prop_map(|paths| TxnOp::CloseSession { paths }),
     ];
     let nesting_max = 2;

@@ -85,6 +85,7 @@ pub mod txn;
 // Preparing: turns a request into a transaction.
 pub mod java;
 mod overlay;
+pub mod password;
 pub mod prep;
 pub mod prep_eager;
 pub mod scheme;

@@ -18,6 +18,7 @@ use crate::gaps::{self, Gaps};
 use crate::hash::NumberMap;
 use crate::history::History;
 use crate::node_hashes::{NodeHasher, NodeHashes};
+use crate::password::{self, PasswordRecord, SessionPassword};
 use crate::session_table::SessionTable;
 use crate::stat::StatPersisted;
 use crate::store::{NewData, NewNode, NodeStore};
@@ -95,15 +96,21 @@ impl TreeLoader {
         }
     }
 
-    /// Adds a session.
+    /// Adds a session. If it has a secret password, an ACL list follows for that.
     pub fn session(&mut self, id: SessionId, timeout_ms: i32) {
-        self.sessions.open(id, timeout_ms);
+        self.sessions.open(id, timeout_ms, SessionPassword::Computed);
     }
 
     /// Adds an ACL list under `key`.
     pub fn acl(&mut self, key: i64, list: &AclList) {
         if key == gaps::ACL_KEY {
             self.gaps = Gaps::from_acl(list);
+            return;
+        }
+        if password::ACL_KEYS.contains(&key) {
+            for record in list.iter().filter_map(PasswordRecord::from_acl) {
+                self.sessions.load_password(record);
+            }
             return;
         }
         let id = self.store.acls_mut().intern(list);

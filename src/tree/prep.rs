@@ -260,7 +260,13 @@ fn prepare_request(
     match *request {
         Request::Multi(_) => unreachable!("the caller prepares a multi"),
         Request::MultiUndecodable => Err(Code::MarshallingError),
-        Request::CreateSession { timeout_ms } => Ok(TxnOp::CreateSession { timeout_ms }),
+        Request::CreateSession {
+            timeout_ms,
+            password_hash,
+        } => Ok(TxnOp::CreateSession {
+            timeout_ms,
+            password_hash,
+        }),
         Request::CloseSession => Ok(close_session(pending, tree, cx)),
         Request::DeleteContainer { path } => {
             check_safe_for_java(tree, cx, request)?;

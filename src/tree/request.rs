@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use crate::acl::AclEntry;
 use crate::code::Code;
+use crate::password::PasswordHash;
 use ids::SessionId;
 
 /// The expected version that matches every version.
@@ -104,6 +105,8 @@ pub enum Request<'a> {
     CreateSession {
         /// Negotiated timeout.
         timeout_ms: i32,
+        /// The hash of its secret password, or `None` for the computed one.
+        password_hash: Option<PasswordHash>,
     },
     /// Close the session in the `PrepContext`, at its client's request or on expiry.
     CloseSession,

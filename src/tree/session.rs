@@ -1,4 +1,4 @@
-//! Tracks session expiry, and generates session ids and passwords.
+//! Tracks session expiry, and generates session ids.
 //!
 //! 1. `track` adds a session when its createSession is prepared.
 //! 2. `touch` extends it on every frame.
@@ -365,31 +365,6 @@ pub fn first_session_id(server_id: u8, now_ms: u64) -> SessionId {
     SessionId::new(if base == i64::MIN { base + 1 } else { base })
 }
 
-/// Returns a session's password. It is not secret: every member, including Java ones, derives the same value from the
-/// id.
-pub fn password(id: SessionId) -> [u8; 16] {
-    const SUPER_SECRET: u64 = 0xb341_5c00;
-    // The generator of `java.util.Random`.
-    const INCREMENT: u64 = 0xb;
-    const MULTIPLIER: u64 = 0x5_deec_e66d;
-    const MASK: u64 = (1 << 48) - 1;
-
-    let mut state = ((id.to_i64() as u64 ^ SUPER_SECRET) ^ MULTIPLIER) & MASK;
-    let mut out = [0; 16];
-    for word in out.chunks_exact_mut(4) {
-        state = (state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT)) & MASK;
-        // Java's `nextInt` is the top 32 of the 48 bits.
-        let next_int = (state >> 16) as u32;
-        word.copy_from_slice(&next_int.to_le_bytes());
-    }
-    out
-}
-
-/// Returns whether `given` is the password of session `id`. Always false for session 0.
-pub fn is_password(id: SessionId, given: &[u8]) -> bool {
-    id != SessionId::NONE && given == password(id)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -512,22 +487,6 @@ mod tests {
         tracker.remove(SessionId::new(1));
         assert_eq!(tracker.next_expiry(), None);
         assert_eq!(tracker.len(), 2);
-    }
-
-    #[test]
-    fn passwords_match_java() {
-        // The first four nextInt() of java.util.Random(42), each least significant byte first.
-        let id = SessionId::new(0xb341_5c00 ^ 42);
-        let words: Vec<i32> = password(id)
-            .chunks_exact(4)
-            .map(|word| i32::from_le_bytes(word.try_into().unwrap()))
-            .collect();
-
-        assert_eq!(words, [-1_170_105_035, 234_785_527, -1_360_544_799, 205_897_768]);
-        assert!(is_password(id, &password(id)));
-        assert!(!is_password(id, &[0; 16]));
-        assert!(!is_password(id, &[]));
-        assert!(!is_password(SessionId::NONE, &password(SessionId::NONE)));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The sessions that are part of the replicated state, and how each was last resumed.
+//! The sessions that are part of the replicated state, their passwords, and how each was last resumed.
 //!
 //! A *fence* is a transaction that logs that a session was resumed on a new connection.
 //!
@@ -12,6 +12,7 @@ use ids::{SessionId, Zxid};
 
 use crate::compaction::is_sparse;
 use crate::hash::NumberMap;
+use crate::password::{PasswordKind, PasswordRecord, SessionPassword};
 
 /// How a client has last resumed its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,11 +32,22 @@ impl LastResume {
     }
 }
 
+/// What the table has of an open session.
+#[derive(Clone, Copy, Debug)]
+struct OpenSession {
+    timeout_ms: i32,
+    password: SessionPassword,
+}
+
 /// The sessions that a transaction has created and none has closed.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionTable {
-    timeouts_ms: BTreeMap<i64, i32>,
-    /// The most sessions since `timeouts_ms` was built.
+    by_id: BTreeMap<i64, OpenSession>,
+    /// The number of sessions that accept only a secret password.
+    secret_len: usize,
+    /// The kind of password with which the last session was opened.
+    newest_kind: PasswordKind,
+    /// The most sessions since `by_id` was built.
     peak_len: usize,
     /// The last resume of each open session by its client. Snapshots do not contain this.
     resumes: NumberMap<i64, LastResume>,
@@ -47,53 +59,111 @@ impl SessionTable {
     /// Creates a table without sessions.
     pub(crate) fn new() -> SessionTable {
         SessionTable {
-            timeouts_ms: BTreeMap::new(),
+            by_id: BTreeMap::new(),
+            secret_len: 0,
+            newest_kind: PasswordKind::Computed,
             peak_len: 0,
             resumes: NumberMap::default(),
             loaded_zxid: Zxid::ZERO,
         }
     }
 
-    /// Adds a session, or replaces its timeout.
-    pub(crate) fn open(&mut self, session: SessionId, timeout_ms: i32) {
-        self.timeouts_ms.insert(session.to_i64(), timeout_ms);
-        self.peak_len = self.peak_len.max(self.timeouts_ms.len());
+    /// Adds a session. If it is open already, only its timeout is replaced.
+    pub(crate) fn open(&mut self, session: SessionId, timeout_ms: i32, password: SessionPassword) {
+        self.newest_kind = password.kind();
+        if let Some(open) = self.by_id.get_mut(&session.to_i64()) {
+            open.timeout_ms = timeout_ms;
+            return;
+        }
+        self.by_id
+            .insert(session.to_i64(), OpenSession { timeout_ms, password });
+        self.secret_len += secret_count(password);
+        self.peak_len = self.peak_len.max(self.by_id.len());
     }
 
     /// Removes a session and its last resume. Ignores unknown sessions.
     pub(crate) fn close(&mut self, session: SessionId) {
-        self.timeouts_ms.remove(&session.to_i64());
+        if let Some(closed) = self.by_id.remove(&session.to_i64()) {
+            self.secret_len -= secret_count(closed.password);
+        }
         self.resumes.remove(&session.to_i64());
-        if is_sparse(self.timeouts_ms.len(), self.peak_len) {
+        if is_sparse(self.by_id.len(), self.peak_len) {
             // The map's remaining nodes are spread over the pages of all that it has had.
-            self.timeouts_ms = self.timeouts_ms.clone();
+            self.by_id = self.by_id.clone();
             self.resumes.shrink_to_fit();
-            self.peak_len = self.timeouts_ms.len();
+            self.peak_len = self.by_id.len();
         }
     }
 
     /// Returns whether the session is open.
     pub(crate) fn contains(&self, session: SessionId) -> bool {
-        self.timeouts_ms.contains_key(&session.to_i64())
+        self.by_id.contains_key(&session.to_i64())
     }
 
     /// Returns whether no session is open.
     pub(crate) fn is_empty(&self) -> bool {
-        self.timeouts_ms.is_empty()
+        self.by_id.is_empty()
     }
 
     /// Returns all sessions and their timeouts in milliseconds, ordered by id.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (SessionId, i32)> {
-        self.timeouts_ms
+        self.by_id
             .iter()
-            .map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
+            .map(|(&id, open)| (SessionId::new(id), open.timeout_ms))
     }
 
     /// Like [`SessionTable::iter`], but skips the ids below `first`.
     pub(crate) fn iter_from(&self, first: SessionId) -> impl Iterator<Item = (SessionId, i32)> {
-        self.timeouts_ms
+        self.by_id
             .range(first.to_i64()..)
-            .map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
+            .map(|(&id, open)| (SessionId::new(id), open.timeout_ms))
+    }
+
+    /// Returns the passwords of an open session.
+    pub(crate) fn password(&self, session: SessionId) -> Option<SessionPassword> {
+        self.by_id.get(&session.to_i64()).map(|open| open.password)
+    }
+
+    /// Returns the number of sessions that accept only a secret password.
+    pub(crate) fn secret_len(&self) -> usize {
+        self.secret_len
+    }
+
+    /// Returns the kind of password with which the last session was opened.
+    pub(crate) fn newest_kind(&self) -> PasswordKind {
+        self.newest_kind
+    }
+
+    /// Lets a session accept its computed password too. Ignores unknown sessions.
+    pub(crate) fn retire_password(&mut self, session: SessionId) {
+        if let Some(password) = self.password(session) {
+            self.set_password(session, password.retired());
+        }
+    }
+
+    /// Returns what a snapshot must record about the passwords.
+    pub(crate) fn password_records(&self) -> impl Iterator<Item = PasswordRecord> {
+        let in_use = (self.newest_kind == PasswordKind::Secret).then_some(PasswordRecord::InUse);
+        let sessions = self.by_id.iter();
+        let records = sessions.filter_map(|(&id, open)| PasswordRecord::of(SessionId::new(id), open.password));
+        records.chain(in_use)
+    }
+
+    /// Restores a record of a snapshot, after all of its sessions.
+    pub(crate) fn load_password(&mut self, record: PasswordRecord) {
+        match record {
+            PasswordRecord::InUse => self.newest_kind = PasswordKind::Secret,
+            PasswordRecord::Secret(session, hash) => self.set_password(session, SessionPassword::Secret(hash)),
+            PasswordRecord::Retired(session, hash) => self.set_password(session, SessionPassword::Retired(hash)),
+        }
+    }
+
+    fn set_password(&mut self, session: SessionId, password: SessionPassword) {
+        if let Some(open) = self.by_id.get_mut(&session.to_i64()) {
+            self.secret_len -= secret_count(open.password);
+            self.secret_len += secret_count(password);
+            open.password = password;
+        }
     }
 
     /// Records a resume of a session, unless the session is unknown or has a later resume. That happens if a fence is
@@ -121,4 +191,9 @@ impl SessionTable {
     pub(crate) fn knows_resumes_after(&self, zxid: Zxid) -> bool {
         zxid >= self.loaded_zxid
     }
+}
+
+/// Returns what a session with `password` adds to the number of secret passwords.
+fn secret_count(password: SessionPassword) -> usize {
+    usize::from(password.kind() == PasswordKind::Secret)
 }

@@ -33,7 +33,7 @@ pub enum SnapshotItem<'a> {
         /// The negotiated timeout.
         timeout_ms: i32,
     },
-    /// An ACL list that nodes refer to by `key`. One list, which no node uses, stores the gaps in the zxids.
+    /// An ACL list that nodes refer to by `key`. Lists that no node uses store gaps and password hashes.
     Acl {
         /// The list's key, valid only within this snapshot.
         key: i64,

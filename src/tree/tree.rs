@@ -22,6 +22,7 @@ use crate::gaps::Gaps;
 use crate::history::History;
 use crate::node_hashes::{NodeHasher, NodeHashes};
 pub use crate::options::TreeOptions;
+use crate::password::{PasswordKind, SessionPassword};
 use crate::quota::usage::{Quotas, Usage};
 pub use crate::session_table::LastResume;
 use crate::session_table::SessionTable;
@@ -153,6 +154,21 @@ impl Tree {
     /// Returns whether a session was created by a transaction and has not been closed.
     pub fn has_session(&self, session: SessionId) -> bool {
         self.sessions.contains(session)
+    }
+
+    /// Returns the passwords that resume a session, or `None` if the tree does not have the session.
+    pub fn session_password(&self, session: SessionId) -> Option<SessionPassword> {
+        self.sessions.password(session)
+    }
+
+    /// Returns the number of sessions that accept only a secret password.
+    pub fn secret_password_count(&self) -> usize {
+        self.sessions.secret_len()
+    }
+
+    /// Returns the kind of password with which the last session was created, or `Computed` if that is unknown.
+    pub fn newest_password_kind(&self) -> PasswordKind {
+        self.sessions.newest_kind()
     }
 
     /// Returns how the session's client has last resumed it, unless that is older than the tree's snapshot.

@@ -16,6 +16,7 @@ use ids::{SessionId, Xid, Zxid};
 use crate::acl::AclList;
 use crate::code::Code;
 use crate::owner::{self, OwnerRules};
+use crate::password::PasswordHash;
 use crate::request::{ANY_VERSION, CreateKind};
 use crate::stat::StatPersisted;
 
@@ -51,7 +52,18 @@ impl Txn {
         let has_fence_cxid = self.cxid.to_i32() & !(FENCE_MEMBER_BITS | FENCE_MOVE_BIT) == i32::MIN;
         has_fence_cxid && self.op == TxnOp::Error(Code::SessionMoved.to_i32())
     }
+
+    /// Returns whether this is a *retirement*, after which the session also accepts its computed password. ZooKeeper
+    /// and earlier versions of Ringkeeper take it for a failed write.
+    pub fn is_retirement(&self) -> bool {
+        self.cxid == RETIREMENT_CXID && self.op == TxnOp::rejected(RETIREMENT_CODE)
+    }
 }
+
+/// The cxid of a retirement, which is far from any xid that clients use.
+pub const RETIREMENT_CXID: Xid = Xid::new(i32::MIN);
+/// The error of a retirement. No write of a client fails with it.
+pub const RETIREMENT_CODE: Code = Code::AuthFailed;
 
 /// The bits of a fence's cxid that hold the id of the member on which the session was resumed. The cxid's highest bit
 /// is set too, which keeps the cxid far from any xid that clients use.
@@ -68,6 +80,8 @@ pub enum TxnOp {
     CreateSession {
         /// Negotiated timeout.
         timeout_ms: i32,
+        /// The hash of the session's secret password, or `None` if it has the computed one.
+        password_hash: Option<PasswordHash>,
     },
     /// Type -11: closes a session.
     CloseSession {

@@ -4,6 +4,7 @@ pub mod admin_access;
 mod audit;
 mod revoked;
 mod sasl;
+mod session_passwords;
 pub mod tls;
 mod tls_matrix;
 mod tls_records;

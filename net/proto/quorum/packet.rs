@@ -72,6 +72,8 @@ pub mod kind {
     pub const SYNC_AFTER: i32 = 0x10a;
     /// Ringkeeper extension, learner to leader: more of the leader's data has arrived, but cannot be acknowledged yet.
     pub const PROGRESS: i32 = 0x10b;
+    /// Ringkeeper extension, leader to learner: which kind of password new sessions get.
+    pub const PASSWORDS: i32 = 0x10c;
 
     /// Returns the name of a packet type, as ZooKeeper spells it where it defines one.
     pub const fn name(kind: i32) -> Option<&'static str> {
@@ -107,6 +109,7 @@ pub mod kind {
             DURABLE => "DURABLE",
             SYNC_AFTER => "SYNCAFTER",
             PROGRESS => "PROGRESS",
+            PASSWORDS => "PASSWORDS",
             _ => return None,
         })
     }

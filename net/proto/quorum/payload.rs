@@ -16,6 +16,7 @@
 //! DIGEST, from a learner       difference i64, since zxid i64
 //! PRIORITY                     priority i32, or -1 while draining
 //! PROBE                        member i64;  response: member i64, reached u8
+//! PASSWORDS                    secret u8
 //! ```
 //!
 //! Invariant: ZooKeeper ignores everything after the first 20 bytes of FOLLOWERINFO and OBSERVERINFO, so a Ringkeeper
@@ -72,6 +73,8 @@ impl Capabilities {
     pub const KNOWS_PROGRESS: u32 = 512;
     /// The leader orders nothing from a learner's earlier link, and lets the learner claim that link's sessions again.
     pub const CONTINUES_SESSIONS: u32 = 1024;
+    /// The leader sends PASSWORDS. The learner understands it, and its settings allow secret session passwords.
+    pub const SECRET_PASSWORDS: u32 = 2048;
 
     /// Returns whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {

@@ -4,13 +4,14 @@
 //! skips the bytes after a record and rejects an unknown opcode. Nothing is known of other servers: ClickHouse Keeper
 //! takes such bytes for the next request.
 //!
-//! The handshake identifies the first two without a further request, in every release and through any proxy. They
-//! derive a session's password from its id by the same function, because they can share an ensemble.
+//! The handshake identifies the first two without a further request, in every release and through any proxy. Its
+//! password is either computed from the session's id, or starts with the prefix of Ringkeeper's secret passwords.
 //!
 //! Invariant: a request is adapted when it is sent, because it may have been submitted before its server was known.
 
 use ids::SessionId;
 use tree::code::Code;
+use tree::password::{self, SECRET_PREFIX};
 
 use super::frames::remove_suffix;
 use super::pending::{Extension, UnsentRequest};
@@ -33,7 +34,9 @@ impl Core {
 
     /// Returns whether the last handshake was answered by Ringkeeper or ZooKeeper.
     fn is_server_known(&self) -> bool {
-        self.established
-            .is_some_and(|session| tree::session::is_password(SessionId::new(session.id), &session.password))
+        self.established.is_some_and(|session| {
+            let is_computed = session.password == password::computed(SessionId::new(session.id));
+            is_computed || session.password.starts_with(&SECRET_PREFIX)
+        })
     }
 }

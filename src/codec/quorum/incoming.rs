@@ -8,6 +8,7 @@ use proto::quorum::kind;
 use proto::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, RequestData};
 use tree::acl::Identity;
 use tree::digest::DigestCheck;
+use tree::password::PasswordKind;
 use zab::leader::Priority;
 use zab::message::{Hello, Packet};
 use zab::origin::{DataOrigin, EnsembleId};
@@ -148,6 +149,7 @@ pub(super) fn from_leader(kind: i32, parts: PacketParts) -> Result<PeerPacket, P
         kind::SYNC => PeerPacket::Sync,
         kind::DIGEST => PeerPacket::DigestQuery,
         kind::DIVERGED => PeerPacket::Diverged,
+        kind::PASSWORDS => PeerPacket::Passwords(password_kind(&parts)?),
         kind::CONTROL => control(&parts)?,
         _ => PeerPacket::Zab(zab_from_leader(kind, parts)?),
     };
@@ -211,6 +213,15 @@ fn ack_epoch(parts: &PacketParts) -> Result<Packet, PacketError> {
     Ok(Packet::AckEpoch {
         last: parts.zxid,
         current_epoch,
+    })
+}
+
+fn password_kind(parts: &PacketParts) -> Result<PasswordKind, PacketError> {
+    let is_secret = parts.read(|data| jute::Reader::new(data).bool())?;
+    Ok(if is_secret {
+        PasswordKind::Secret
+    } else {
+        PasswordKind::Computed
     })
 }
 

@@ -6,6 +6,7 @@ use proto::jute;
 use proto::quorum::kind;
 use proto::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION};
 use tree::acl::Identity;
+use tree::password::PasswordKind;
 use zab::message::{Hello, Packet};
 use zab::origin::DataOrigin;
 
@@ -15,8 +16,10 @@ use super::{ForwardedRequest, NO_EPOCH, NO_ZXID, PeerPacket};
 const EXTENSIONS: u32 =
     Capabilities::RELAYS_CONTROL | Capabilities::COMPARES_DIGESTS | Capabilities::KNOWS_PRIORITY | Capabilities::PROBES;
 /// What only a leader announces.
-const LEADER_EXTENSIONS: u32 =
-    Capabilities::PREPARES_KEEPER_WRITES | Capabilities::KNOWS_PROGRESS | Capabilities::CONTINUES_SESSIONS;
+const LEADER_EXTENSIONS: u32 = Capabilities::PREPARES_KEEPER_WRITES
+    | Capabilities::KNOWS_PROGRESS
+    | Capabilities::CONTINUES_SESSIONS
+    | Capabilities::SECRET_PASSWORDS;
 
 /// The zxid of SYNC and PRIORITY packets, which their receivers ignore.
 const UNUSED_ZXID: i64 = 0;
@@ -40,6 +43,7 @@ impl<'p> Outgoing<'p> {
     pub(super) fn of(packet: &'p PeerPacket) -> Outgoing<'p> {
         match packet {
             PeerPacket::Zab(packet) => of_zab(packet),
+            PeerPacket::Hello { hello, passwords } => of_hello(hello, *passwords),
             PeerPacket::Request(request) => of_request(request),
             PeerPacket::Pong { last, touched } => Outgoing::bare(kind::PING, last.to_wire()).with_data(|data| {
                 for (session, timeout_ms) in touched {
@@ -71,6 +75,8 @@ impl<'p> Outgoing<'p> {
                 data.extend(check.since.to_u64().to_be_bytes());
             }),
             PeerPacket::Progress => Outgoing::bare(kind::PROGRESS, NO_ZXID),
+            PeerPacket::Passwords(passwords) => Outgoing::bare(kind::PASSWORDS, NO_ZXID)
+                .with_data(|data| data.push(u8::from(*passwords == PasswordKind::Secret))),
             PeerPacket::Diverged => Outgoing::bare(kind::DIVERGED, NO_ZXID),
             PeerPacket::Probe(target) => Outgoing::bare(kind::PROBE, NO_ZXID).with_data(|data| put_sid(*target, data)),
             PeerPacket::Probed { target, is_reached } => Outgoing::bare(kind::PROBE, NO_ZXID).with_data(|data| {
@@ -125,7 +131,7 @@ fn of_request(request: &ForwardedRequest) -> Outgoing<'_> {
     }
 }
 
-fn of_hello(hello: &Hello) -> Outgoing<'_> {
+fn of_hello(hello: &Hello, passwords: PasswordKind) -> Outgoing<'_> {
     let kind = if hello.is_observer {
         kind::OBSERVER_INFO
     } else {
@@ -137,7 +143,7 @@ fn of_hello(hello: &Hello) -> Outgoing<'_> {
         sid: hello.sid.to_u64().cast_signed(),
         protocol_version: PROTOCOL_VERSION,
         config_version: hello.config_version.cast_signed(),
-        capabilities: capabilities_of(hello),
+        capabilities: capabilities_of(hello, passwords),
         ensemble: ensemble.map(|id| id.to_u64().cast_signed()),
     };
     Outgoing::bare(kind, epoch_start(hello.accepted_epoch)).with_data(|data| info.encode(data))
@@ -169,7 +175,7 @@ fn of_ack_epoch(last: Zxid, current_epoch: Option<Epoch>) -> Outgoing<'static> {
 
 fn of_zab(packet: &Packet) -> Outgoing<'_> {
     match packet {
-        Packet::Hello(hello) => of_hello(hello),
+        Packet::Hello(hello) => of_hello(hello, PasswordKind::Computed),
         Packet::LeaderInfo { epoch, is_ringkeeper } => of_leader_info(*epoch, *is_ringkeeper),
         Packet::Ensemble { origin } => of_ensemble(*origin),
         Packet::AckEpoch { last, current_epoch } => of_ack_epoch(*last, *current_epoch),
@@ -219,7 +225,7 @@ fn put_sid(sid: Sid, data: &mut Vec<u8>) {
 }
 
 /// Returns the capability bits to send with `hello`.
-fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
+fn capabilities_of(hello: &Hello, passwords: PasswordKind) -> Option<Capabilities> {
     if !hello.is_ringkeeper {
         return None;
     }
@@ -227,6 +233,9 @@ fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
     let mut bits = EXTENSIONS;
     if hello.commits_early {
         bits |= Capabilities::COMMITS_EARLY;
+    }
+    if passwords == PasswordKind::Secret {
+        bits |= Capabilities::SECRET_PASSWORDS;
     }
     if let Some(origin) = hello.origin {
         bits |= Capabilities::KEEPS_ENSEMBLE;

@@ -282,7 +282,7 @@ fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
     let to_ringkeeper = leader(true);
     let to_zookeeper = leader(false);
     // The bits are written out, because other releases depend on their values.
-    let extensions = Capabilities(0b110_1111_1000);
+    let extensions = Capabilities(0b1110_1111_1000);
 
     assert_eq!(announced_capabilities(&raw(&to_ringkeeper)), Some(extensions));
     assert_eq!(announced_capabilities(&raw(&to_zookeeper)), None);

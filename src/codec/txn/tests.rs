@@ -128,7 +128,10 @@ fn every_record_round_trips() {
     };
     let ops = [
         error(Code::QuotaExceeded),
-        TxnOp::CreateSession { timeout_ms: 4000 },
+        TxnOp::CreateSession {
+            timeout_ms: 4000,
+            password_hash: None,
+        },
         TxnOp::CloseSession { paths: None },
         TxnOp::CloseSession { paths: Some(vec![]) },
         TxnOp::CloseSession {
@@ -337,5 +340,35 @@ fn prep_accepts_a_write_exactly_if_its_encoding_is_within_the_limit() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn the_hash_of_a_password_follows_all_that_zookeeper_reads() {
+    for digest in [None, Some(9)] {
+        let create_session = |password_hash| Txn {
+            session: SessionId::new(1),
+            cxid: Xid::new(0),
+            zxid: Zxid::from_u64(2),
+            time: 3,
+            op: TxnOp::CreateSession {
+                timeout_ms: 4000,
+                password_hash,
+            },
+            digest,
+        };
+        let computed = create_session(None);
+        let secret = create_session(Some(PasswordHash::new([7; 16])));
+        let mut plain = Vec::new();
+        encode(&computed, &mut plain);
+        let mut extended = Vec::new();
+        encode(&secret, &mut extended);
+
+        assert_eq!(extended, [&plain[..], b"RKPW", &[7; 16]].concat());
+        assert_eq!(decode(&extended, None), Ok(secret));
+
+        // ZooKeeper logs only what it has read, which is at most a digest.
+        let logged_len = HEADER_LEN + size_of::<i32>() + DIGEST_LEN;
+        assert_eq!(decode(&extended[..logged_len], None), Ok(computed));
     }
 }

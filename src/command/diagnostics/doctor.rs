@@ -107,7 +107,11 @@ fn gather(arguments: &Arguments, version: &str) -> String {
 
     if let Some(address) = config.local.operators.admin {
         let fetch = |path| fetch_admin(address, path, &arguments.credentials);
-        section("server metrics", &fetch("/commands/monitor"));
+        let metrics = fetch("/commands/monitor");
+        if let Some(passwords) = session_passwords(&metrics) {
+            section("session passwords", &passwords);
+        }
+        section("server metrics", &metrics);
         section("recent warnings (times in ms since 1970)", &fetch("/page/warnings"));
     } else {
         section("server metrics", "not available, because admin.enableServer=false");
@@ -124,6 +128,27 @@ fn gather(arguments: &Arguments, version: &str) -> String {
 fn lines(items: impl IntoIterator<Item = impl Display>) -> String {
     let lines: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     lines.join("\n")
+}
+
+/// Reports whether any client can take over sessions. Returns `None` if `metrics` does not show that.
+fn session_passwords(metrics: &str) -> Option<String> {
+    let metrics: serde_json::Value = serde_json::from_str(metrics).ok()?;
+    let are_secret = metrics["secret_passwords"].as_u64()? == 1;
+    let computed_count = metrics["computed_password_sessions"].as_u64()?;
+
+    Some(if !are_secret {
+        "warning: any client can compute the password of a new session, and take that session over. Passwords become \
+         secret once every member is connected to the leader, runs a version after 0.5.0, and has neither \
+         ringkeeper.sessionPasswords=computed nor --migrate to-zookeeper."
+            .to_owned()
+    } else if computed_count > 0 {
+        format!(
+            "warning: new sessions get secret passwords, but any client can compute those of older sessions \
+             ({computed_count} open). Restart their clients."
+        )
+    } else {
+        "all are secret".to_owned()
+    })
 }
 
 /// Describes the kernel, the load and the memory of this host.

@@ -1,6 +1,7 @@
 //! The option with which a server exchanges its data with a ZooKeeper that uses the same directories.
 
 use clap::{Args, ValueEnum};
+use config::Define;
 
 /// The option `--migrate`.
 #[derive(Debug, Args)]
@@ -14,6 +15,14 @@ pub struct MigrateOption {
         ignore_case = true
     )]
     pub direction: Direction,
+}
+
+impl MigrateOption {
+    /// Returns the property that the direction implies, if any. ZooKeeper accepts only computed session passwords.
+    pub fn property(&self) -> Option<Define> {
+        let returns = self.direction == Direction::ToZookeeper;
+        returns.then(|| Define::parse("ringkeeper.sessionPasswords=computed"))
+    }
 }
 
 /// Which program is to serve the data next.

@@ -55,6 +55,15 @@ pub struct Arguments {
     path: Option<PathBuf>,
 }
 
+impl Arguments {
+    /// Returns the properties that the command line sets or implies.
+    fn properties(&self) -> Vec<config::Define> {
+        let mut properties = Vec::from_iter(self.migrate.property());
+        properties.extend(self.defines.properties());
+        properties
+    }
+}
+
 /// A layout whose cores this server has claimed.
 struct Placement {
     plan: Plan,
@@ -118,7 +127,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 /// Loads the configuration, plans its layout, and claims the cores of that layout.
 fn load_and_claim(arguments: &Arguments) -> Result<(Placement, LoadedConfig), LoadError> {
-    let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties())?;
+    let loaded = config::load(arguments.path.as_deref(), &arguments.properties())?;
     let placement = plan_with(&loaded, Placement::claim)?;
     Ok((placement, loaded))
 }
@@ -152,7 +161,7 @@ fn create_reloader(arguments: &Arguments, loaded: &LoadedConfig) -> Option<Reloa
     let path = arguments.path.clone()?;
     // Use an absolute path, in case the working directory changes.
     let path = std::path::absolute(&path).unwrap_or(path);
-    let defines = arguments.defines.properties();
+    let defines = arguments.properties();
     Some(Reloader::new(loaded, move || config::load(Some(&path), &defines)))
 }
 

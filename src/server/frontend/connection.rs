@@ -46,6 +46,7 @@ use proto::record::{ConnectRequest, ProxyHello};
 use runtime::clock::Now;
 use runtime::notify::Notify;
 use tree::acl::Identity;
+use tree::password::Password;
 use tree::tree::Tree;
 
 use super::context::{Context, Wakeups};
@@ -153,6 +154,16 @@ impl Conn {
     pub fn begin_establishing(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
         self.phase = Phase::Establishing;
         self.session.negotiate(handshake, timeout_ms);
+    }
+
+    /// Sets the password for the response to the handshake. `None` stands for the computed one.
+    pub fn set_password(&mut self, password: Option<Password>) {
+        self.session.set_password(password);
+    }
+
+    /// Returns the password of the granted session.
+    pub fn password(&self) -> Password {
+        self.session.password()
     }
 
     /// Starts serving the session that the replica has granted, and wakes the reader.

@@ -161,7 +161,7 @@ pub struct StatusScope {
     listed_session: SessionId,
     /// Whether that session exists.
     has_session: bool,
-    /// Whether the caller may see session ids.
+    /// Whether the caller may see the ids of the sessions that have a computed password.
     shows_ids: bool,
 }
 
@@ -231,8 +231,7 @@ pub fn status(
     }
 }
 
-/// Returns whether a client may see session ids. A session's password follows from its id, so the id suffices to close
-/// the session.
+/// Returns whether a client may see the id of a session with a computed password, which suffices to take it over.
 fn shows_session_ids(context: &Context, caller: &ControlCaller) -> bool {
     context.settings.whitelist.allows("cons")
         || is_allowed(caller, perms::WRITE, &context.tree.borrow(), &context.settings.schemes)
@@ -265,10 +264,13 @@ fn average_rate(conn: &ConnStatus, now: Now) -> i64 {
     conn.received.cast_signed().saturating_mul(MS_PER_SECOND) / age_ms.max(MS_PER_SECOND)
 }
 
-/// Formats a connection as `cons` does. Unless `shows_id` is set, its session id is hidden.
+/// Formats a connection as `cons` does. Unless `shows_id` is set, an id that would resume its session is hidden.
 fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
     let mut conn = conn.clone();
-    if !shows_id && let Some(session) = &mut conn.session {
+    if !shows_id
+        && let Some(session) = &mut conn.session
+        && session.has_computed_password
+    {
         session.id = SessionId::NONE;
     }
     report::cons(slice::from_ref(&conn))

@@ -192,6 +192,12 @@ impl Frontend {
             }
             ToFrontend::SessionGranted(id, session) => self.end_handshake(id, session, HandshakeResult::Granted, now),
             ToFrontend::SessionRefused(id, session) => self.end_handshake(id, session, HandshakeResult::Refused, now),
+            ToFrontend::RecheckPassword(resume) => {
+                let conn = self.conns.peek(resume.origin.conn);
+                if conn.is_some_and(|conn| conn.phase() == Phase::Establishing) {
+                    handshake::recheck(&self.context, *resume);
+                }
+            }
             ToFrontend::Ahead(id, seen) => self.refuse_client_ahead(id, seen),
             ToFrontend::Disconnect(id) => self.close_for_lost_session(id),
             ToFrontend::Expiring(id) => {

@@ -3,24 +3,31 @@
 //! A new session is a transaction and is confirmed when it commits. For an existing session, the password is checked
 //! here, and the replica decides in `replica/requests/resume.rs`. Its result returns to [`respond`].
 //!
+//! A secret password is drawn here, and only its hash leaves the frontend. This frontend's tree may lag, so a password
+//! that it does not accept is [checked again](recheck) after a sync.
+//!
 //! Invariant: a wrong password has no effect on the session. ZooKeeper closes the owner's connection first, so with
 //! ZooKeeper any client that knows a session id can disconnect its owner.
+
+use std::io;
 
 use ids::{SessionId, Zxid};
 use metrics::Counter;
 use proto::keeper::ProxyExtensions;
 use proto::record::{ConnectRequest, ConnectResponse, ProxyHello, ProxyMove};
+use security::session_password;
 use shared::shedding::Admission;
 use status::roles::Mode;
-use tree::session::{is_password, password};
+use tree::password::{Password, PasswordKind, PresentedPassword};
 
+use super::context::Context;
 use super::pipeline::{ReplyPermit, RequestContext};
 use super::replay::ring::ResultRing;
 use super::request::RequestKind;
 use super::responder::Responder;
 use super::throttle::{HandshakeBucket, HandshakeKind};
 use super::{ReaderAction, extensions, replay, replica_stall};
-use crate::mailbox::messages::{Committed, Resume, ToReplica};
+use crate::mailbox::messages::{Committed, NewSession, PasswordCheck, Resume, ToReplica};
 
 /// What the replica has decided about a handshake.
 #[derive(Clone, Copy)]
@@ -61,7 +68,15 @@ pub fn begin(
         return ReaderAction::Close;
     }
 
+    let password = match password_for(record, client.context) {
+        Ok(password) => password,
+        Err(error) => {
+            tracing::error!(peer = %client.conn.peer(), "cannot open a session: {error}");
+            return ReaderAction::Close;
+        }
+    };
     client.conn.begin_establishing(record, timeout_ms);
+    client.conn.set_password(password);
     if let Some(hello) = ProxyHello::find(frame) {
         client.context.shared.observations.set_has_proxy();
         client.conn.set_proxy(hello);
@@ -69,12 +84,29 @@ pub fn begin(
             client.conn.decide_extensions(wanted.min(settings.extensions()));
         }
     }
-    submit(client, record, frame, timeout_ms);
+    submit(client, record, frame, timeout_ms, password);
     ReaderAction::Wait
 }
 
+/// Returns the password that a client presents, or a secret one for a new session if the server gives those out.
+fn password_for(record: &ConnectRequest<'_>, context: &Context) -> io::Result<Option<Password>> {
+    if SessionId::new(record.session_id) != SessionId::NONE {
+        return Ok(record.password.and_then(|given| given.try_into().ok()));
+    }
+    match context.shared.passwords.kind(&context.tree.borrow()) {
+        PasswordKind::Secret => session_password::draw().map(Some),
+        PasswordKind::Computed => Ok(None),
+    }
+}
+
 /// Adds a handshake to the pipeline, and asks the replica to open or resume its session.
-fn submit(client: &mut Responder<'_>, record: &ConnectRequest<'_>, frame: &[u8], timeout_ms: i32) {
+fn submit(
+    client: &mut Responder<'_>,
+    record: &ConnectRequest<'_>,
+    frame: &[u8],
+    timeout_ms: i32,
+    password: Option<Password>,
+) {
     let session = SessionId::new(record.session_id);
     let request = RequestContext {
         // A handshake has no header, and so no xid.
@@ -86,25 +118,49 @@ fn submit(client: &mut Responder<'_>, record: &ConnectRequest<'_>, frame: &[u8],
     // The replica checks whether the client has seen a later state, because this frontend may lag behind the replica.
     let seen = Zxid::from_wire(record.last_zxid_seen);
     let message = if session == SessionId::NONE {
-        ToReplica::Open {
-            reply_to,
+        let terms = NewSession {
             timeout_ms,
-            seen,
-        }
+            password_hash: password.map(|secret| session_password::hash(&secret)),
+        };
+        ToReplica::Open { reply_to, terms, seen }
     } else {
         client.metrics.count(Counter::ConnectionRevalidate, 1);
-        let is_password_right = record.password.is_some_and(|presented| is_password(session, presented));
+        let presented = session_password::presented(session, record.password.unwrap_or_default());
+        let check = if accepts(client.context, session, presented) {
+            PasswordCheck::Right
+        } else {
+            PasswordCheck::Undecided(presented)
+        };
         let moved_after = ProxyMove::find(frame).map(|moved| Zxid::from_wire(moved.seen_zxid.max(0)));
         ToReplica::Resume(Resume {
             origin: reply_to.origin,
             session,
             timeout_ms,
             seen,
-            is_password_right,
+            password: check,
             moved_after,
         })
     };
     client.context.to_replica.post(message);
+}
+
+/// Returns a handshake to the replica with the final verdict on its password. The tree has every transaction that was
+/// committed when the handshake arrived.
+pub fn recheck(context: &Context, resume: Resume) {
+    let password = match resume.password {
+        PasswordCheck::Undecided(presented) if accepts(context, resume.session, presented) => PasswordCheck::Right,
+        PasswordCheck::Undecided(_) => PasswordCheck::Wrong,
+        decided => decided,
+    };
+    context
+        .to_replica
+        .post(ToReplica::Resume(Resume { password, ..resume }));
+}
+
+/// Returns whether the tree has `session`, and `presented` resumes it.
+fn accepts(context: &Context, session: SessionId, presented: PresentedPassword) -> bool {
+    let stored = context.tree.borrow().session_password(session);
+    stored.is_some_and(|stored| stored.accepts(presented))
 }
 
 /// Sends the ConnectResponse. If the session is granted, the connection starts serving it.
@@ -121,16 +177,21 @@ pub fn respond(
     }
 
     let conn = &mut *client.conn;
-    let secret = password(session);
+    let password;
     let is_read_only = client.context.mode == Mode::ReadOnly;
     let read_only = conn.knows_read_only().then_some(is_read_only);
     let response = if result.is_granted() {
         conn.begin_serving(session);
+        // The secret password has been retired, or the leader was unable to store its hash.
+        if accepts(client.context, session, PresentedPassword::Computed) {
+            conn.set_password(None);
+        }
+        password = conn.password();
         ConnectResponse {
             protocol_version: 0,
             timeout_ms: conn.timeout_ms(),
             session_id: session.to_i64(),
-            password: Some(&secret),
+            password: Some(&password),
             read_only,
         }
     } else {

@@ -234,15 +234,16 @@ impl Harness {
             read_only: None,
         };
         self.receive(client, |writer| handshake.encode(writer));
-        let Some(ToReplica::Open {
-            reply_to, timeout_ms, ..
-        }) = self.to_replica.pop()
-        else {
+        let Some(ToReplica::Open { reply_to, terms, .. }) = self.to_replica.pop() else {
             panic!("expected a request to open a session");
         };
 
         client.session = SessionId::new(FIRST_SESSION + i64::from(client.id.slot));
-        self.commit(client.session, Some(reply_to), TxnOp::CreateSession { timeout_ms });
+        let op = TxnOp::CreateSession {
+            timeout_ms: terms.timeout_ms,
+            password_hash: terms.password_hash,
+        };
+        self.commit(client.session, Some(reply_to), op);
         let response = client.link.received.take();
         assert!(!response.is_empty(), "the client gets a ConnectResponse");
     }

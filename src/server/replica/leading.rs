@@ -36,7 +36,7 @@ use super::database::Database;
 use super::frontends::Frontends;
 use super::member::Member;
 use super::sessions::{Owner, Sessions};
-use crate::mailbox::messages::{Committed, ReplyTo, ToFrontend, ToReplica, Write};
+use crate::mailbox::messages::{Committed, NewSession, ReplyTo, ToFrontend, ToReplica, Write};
 use sliced::SlicedWrite;
 use unanswered::Unanswered;
 
@@ -192,13 +192,13 @@ impl Leading<'_> {
     }
 
     /// Creates the session of a local client. `reply_to` is the handshake to answer, unless the session was local.
-    pub fn create_own_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
+    pub fn create_own_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
         let source = RequestSource {
             reply_to,
             ..RequestSource::by_server(session)
         };
-        self.create_session(timeout_ms, &source);
-        self.await_result(session, ForwardedOp::CreateSession { reply_to, timeout_ms });
+        self.create_session(terms, &source);
+        self.await_result(session, ForwardedOp::CreateSession { reply_to, terms });
     }
 
     #[inline]
@@ -355,11 +355,21 @@ impl Leading<'_> {
     }
 
     /// Starts tracking the source's session, and orders the transaction that creates it.
-    fn create_session(&mut self, timeout_ms: i32, source: &RequestSource<'_>) {
+    fn create_session(&mut self, terms: NewSession, source: &RequestSource<'_>) {
+        let NewSession {
+            timeout_ms,
+            password_hash,
+        } = terms;
         self.sequencer
             .tracker
             .track(source.session, timeout_ms, self.now.monotonic);
-        self.order(&Request::CreateSession { timeout_ms }, source);
+        self.order(
+            &Request::CreateSession {
+                timeout_ms,
+                password_hash,
+            },
+            source,
+        );
     }
 
     /// Restarts the timeout of an open session.

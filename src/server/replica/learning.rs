@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use codec::quorum::{ForwardedRequest, PeerPacket};
 use ids::{SessionId, Xid};
+use proto::jute::Writer;
 use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use tree::acl::Identity;
@@ -19,7 +20,7 @@ use super::clients::forwarded::ForwardedOp;
 use super::clients::syncs::SyncWaiter;
 use super::member::Member;
 use super::sessions::pending::Revalidations;
-use crate::mailbox::messages::{ReplyTo, ToReplica, Write};
+use crate::mailbox::messages::{NewSession, ReplyTo, ToReplica, Write};
 
 /// The body of a sync request for the path "/".
 const SYNC_ROOT: &[u8] = b"\0\0\0\x01/";
@@ -82,12 +83,18 @@ impl Learning<'_> {
     }
 
     /// Asks the leader to create a session. `reply_to` is the handshake to answer, unless the session was local.
-    pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
+    pub fn create_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
         let now = self.member.clock_read_at().monotonic;
-        self.clients.sessions.reports_mut().begin(session, timeout_ms, now);
-        let body = timeout_ms.to_be_bytes().to_vec().into();
-        self.send(session, Xid::new(0), OpCode::CreateSession, body, None);
-        self.await_result(session, ForwardedOp::CreateSession { reply_to, timeout_ms });
+        self.clients
+            .sessions
+            .reports_mut()
+            .begin(session, terms.timeout_ms, now);
+
+        // A leader that knows no secret passwords reads only the timeout.
+        let mut body = terms.timeout_ms.to_be_bytes().to_vec();
+        codec::txn::encode_password_hash(terms.password_hash, &mut Writer::new(&mut body));
+        self.send(session, Xid::new(0), OpCode::CreateSession, body.into(), None);
+        self.await_result(session, ForwardedOp::CreateSession { reply_to, terms });
     }
 
     /// Asks the leader to close a session. ZooKeeper accepts that from any member, and treats it like an expiry.

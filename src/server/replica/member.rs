@@ -439,7 +439,8 @@ impl Member {
         }
     }
 
-    fn disconnected_members(&self) -> impl Iterator<Item = Sid> {
+    /// Returns the other members that are not connected to this leader.
+    pub(super) fn disconnected_members(&self) -> impl Iterator<Item = Sid> {
         let others = self.config.members().keys().copied().filter(|sid| *sid != self.me());
         others.filter(|sid| self.learner_with_id(*sid).is_none())
     }

@@ -119,7 +119,10 @@ impl<'a> Jute<'a> {
                 let paths = self.vector(|jute| jute.text().into());
                 TxnOp::CloseSession { paths: Some(paths) }
             }
-            record::CREATE_SESSION => TxnOp::CreateSession { timeout_ms: self.int() },
+            record::CREATE_SESSION => TxnOp::CreateSession {
+                timeout_ms: self.int(),
+                password_hash: None,
+            },
             record::ERROR => TxnOp::Error(self.int()),
             record::CREATE => self.create(CreateKind::Create),
             record::CREATE2 => self.create(CreateKind::Create2),

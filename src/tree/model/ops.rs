@@ -121,7 +121,10 @@ fn request(op: &Op) -> Request<'_> {
             version,
         },
         Op::Multi(ref ops) => Request::Multi(ops.iter().map(request).collect()),
-        Op::CreateSession => Request::CreateSession { timeout_ms: 4000 },
+        Op::CreateSession => Request::CreateSession {
+            timeout_ms: 4000,
+            password_hash: None,
+        },
         Op::CloseSession => Request::CloseSession,
         Op::Reap { ref path } => Request::DeleteContainer { path },
     }

@@ -191,7 +191,10 @@ mod tests {
         server.ok(&set("/a", "y", 0));
         server.ok(&set("/large", "", ANY_VERSION));
         server.ok(&delete("/a", ANY_VERSION));
-        server.ok(&Request::CreateSession { timeout_ms: 1000 });
+        server.ok(&Request::CreateSession {
+            timeout_ms: 1000,
+            password_hash: None,
+        });
         server.tree.check();
     }
 

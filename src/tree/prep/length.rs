@@ -1,6 +1,7 @@
 //! The encoded length of a transaction, which must be known while its changes can still be cancelled.
 //!
-//! Invariant: the lengths are exactly those of `codec::txn::encode`. A test in that crate compares them.
+//! Invariant: the lengths are exactly those of `codec::txn::encode`. A test in that crate compares them. The hash of a
+//! session's password is not part of a record.
 
 use crate::acl::{Acl, AclList};
 use crate::request::CreateKind;

@@ -381,7 +381,10 @@ fn close_session_lists_pending_ephemerals() {
 fn a_close_without_a_list_finds_the_ephemerals_itself() {
     let mut server = Server::new();
     server.settings.close_session_txn = false;
-    server.ok(&Request::CreateSession { timeout_ms: 4000 });
+    server.ok(&Request::CreateSession {
+        timeout_ms: 4000,
+        password_hash: None,
+    });
     assert_eq!(server.tree.sessions().collect::<Vec<_>>(), [(server.session, 4000)]);
 
     server.ok(&create_with("/a", mode::EPHEMERAL));

@@ -14,6 +14,7 @@ use crate::acl::AclList;
 use crate::acl_table::AclTable;
 use crate::gaps::{self, Gaps};
 use crate::idset::IdSet;
+use crate::password::{self, PasswordRecord};
 use crate::path_cursor::PathCursor;
 use crate::session_table::SessionTable;
 use crate::stat::StatPersisted;
@@ -30,6 +31,8 @@ pub(crate) struct SnapshotRun {
     sessions: Vec<(SessionId, i32)>,
     /// The list that stores the gaps, until it is emitted.
     gaps: Option<AclList>,
+    /// The records of the passwords that are not emitted yet.
+    passwords: Vec<PasswordRecord>,
     next_acl: u32,
     /// All ACL ids at the start are below this.
     acl_bound: u32,
@@ -76,6 +79,7 @@ impl SnapshotRun {
         SnapshotRun {
             sessions: sessions.iter().collect(),
             gaps: gaps.to_acl(),
+            passwords: sessions.password_records().collect(),
             next_acl: 0,
             acl_bound,
             next_node: ROOT,
@@ -178,6 +182,10 @@ impl SnapshotRun {
         } else if let Some(list) = &self.gaps.take() {
             let key = gaps::ACL_KEY;
             out(SnapshotItem::Acl { key, list });
+        } else if let Some(record) = self.passwords.pop() {
+            let key = password::ACL_KEYS.start + self.passwords.len() as i64;
+            let list = &record.to_acl();
+            out(SnapshotItem::Acl { key, list });
         } else if self.next_acl < self.acl_bound {
             if let Some(list) = acls.get_held(self.next_acl) {
                 let key = i64::from(self.next_acl);
@@ -237,6 +245,7 @@ impl SnapshotRun {
         self.next_node == self.node_bound
             && self.sessions.is_empty()
             && self.gaps.is_none()
+            && self.passwords.is_empty()
             && self.next_acl == self.acl_bound
             && self.queue.is_empty()
     }

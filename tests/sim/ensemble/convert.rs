@@ -38,7 +38,7 @@ pub fn txn(txn: &Txn, is_opaque: bool) -> event::Txn {
             Change::Members(Rc::new(MemberList::parse(&text)))
         }
         _ if is_opaque => Change::Nothing,
-        TxnOp::CreateSession { timeout_ms } => Change::OpenSession {
+        TxnOp::CreateSession { timeout_ms, .. } => Change::OpenSession {
             timeout_ms: *timeout_ms,
         },
         TxnOp::CloseSession { .. } => Change::CloseSession {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use support::random::Random;
+use support::wire::session_password;
 
 use super::client::link::{Link, Received};
 use super::client::requests::{Kind, Requests};
@@ -246,15 +247,15 @@ impl Visitor {
         }
     }
 
-    /// Chooses a handshake for a new session, for another client's, or for one that does not exist. The password is a
-    /// guess.
+    /// Chooses a handshake for a new session, for another client's, or for one that does not exist. The password is
+    /// zeros, or the one that ZooKeeper computes from the id.
     fn choose_handshake(&self, random: &mut Random) -> Handshake {
         let session = match pick_weighted(random, SESSION_KINDS) {
             SessionKind::New => 0,
             SessionKind::Foreign => self.opened_sessions.choose(random),
             SessionKind::Unknown => self.opened_sessions.choose(random) + UNUSED_SESSION_OFFSET,
         };
-        let password = [random.pick(&[0, 7]); 16];
+        let password = random.pick(&[[0; 16], session_password(session.cast_signed())]);
         Handshake {
             session,
             password,

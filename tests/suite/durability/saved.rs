@@ -25,7 +25,7 @@ use support::four_letter;
 use support::server::{Kind, Server, Settings};
 use support::volume::{Model, VolumeConfig};
 use support::wire::create_mode::{CONTAINER, EPHEMERAL, PERSISTENT, PERSISTENT_SEQUENTIAL, PERSISTENT_WITH_TTL};
-use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode, record};
+use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode, record, session_password};
 
 use crate::under_test;
 
@@ -345,6 +345,25 @@ fn a_released_servers_directory_opens_without_loss() {
         save_standalone(&kind, &version);
     }
     assert_standalone_opens("one", settings);
+}
+
+#[test]
+fn a_session_of_0_5_0_keeps_its_computed_password() {
+    let mut server = Server::prepare(&under_test(), settings());
+    unpack(&server, "1cfdf320", "one");
+    server.restart();
+    let mut session = Session::open(server.address());
+    assert_ne!(session.granted.password, session_password(session.id()));
+
+    let owner = session.exists("/ephemeral", false).expect("it exists").ephemeral_owner;
+    let handshake = Handshake {
+        session_id: owner,
+        password: Some(session_password(owner).to_vec()),
+        ..Handshake::default()
+    };
+    let resumed = Session::handshake(server.address(), &handshake).expect("the server serves");
+    assert_eq!(resumed.id(), owner);
+    assert_eq!(resumed.granted.password, session_password(owner));
 }
 
 #[test]

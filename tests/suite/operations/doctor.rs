@@ -7,6 +7,7 @@ use support::server::{Server, Settings, free_address};
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
 
+use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
@@ -53,4 +54,24 @@ fn doctor_reports_on_running_and_stopped_servers() {
 
     fs::write(server.config_path(), "clientPort=many\n").expect("the test owns it");
     assert!(doctor_report(&server).contains("==== configuration errors\n"));
+}
+
+#[test]
+fn doctor_reports_passwords_that_any_client_can_compute() {
+    const KEY: &str = "ringkeeper.sessionPasswords";
+    let settings = Settings::new().admin_port(free_address()).line(KEY, "computed");
+    let mut server = Server::start(&under_test(), settings);
+    let older = Session::open(server.address());
+    assert_contains(
+        &doctor_report(&server),
+        "any client can compute the password of a new session",
+    );
+
+    server.terminate();
+    server.change_settings(|settings| settings.without(KEY));
+    server.restart();
+    assert_contains(&doctor_report(&server), "those of older sessions (1 open)");
+
+    older.reattach(server.address()).expect("it serves").close();
+    assert_contains(&doctor_report(&server), "==== session passwords\n\nall are secret\n");
 }

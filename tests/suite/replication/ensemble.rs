@@ -226,6 +226,13 @@ fn an_ensemble_migrates_from_zookeeper_and_back() {
     run_with_replacement("zookeeper395,zookeeper395,zookeeper395", "ringkeeper", "rolling");
 }
 
+/// The sessions start with secret passwords, and ZooKeeper members get logs and snapshots with their hashes.
+#[test]
+#[ignore = "takes long"]
+fn an_ensemble_that_began_with_ringkeeper_keeps_its_sessions_on_the_way_to_zookeeper() {
+    run_with_replacement("ringkeeper,ringkeeper,ringkeeper", "zookeeper395", "rolling");
+}
+
 #[test]
 #[ignore = "takes long"]
 fn an_ensemble_migrates_from_zookeeper_3_6_and_back() {

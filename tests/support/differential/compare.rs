@@ -200,8 +200,13 @@ fn are_events_of_one_txn(left: &Frame, right: &Frame) -> bool {
     matches!((left, right), (Frame::Event(left), Frame::Event(right)) if left.zxid == right.zxid)
 }
 
-/// Checks that `password` is derived from the session id. A refused session, whose id is 0, has a password of zeros.
+/// Checks that `password` is one of Ringkeeper's secret ones, or computed from the session id. A refused session, whose
+/// id is 0, has a password of zeros.
 fn check_password(field_path: &str, password: &[u8], session: i64) -> Result<(), String> {
+    let is_secret = password.len() == PASSWORD_LEN && password.starts_with(b"RK");
+    if is_secret && session != 0 {
+        return Ok(());
+    }
     let expected = if session == 0 {
         [0; PASSWORD_LEN]
     } else {

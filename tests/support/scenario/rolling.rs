@@ -6,12 +6,15 @@
 use super::{Run, StepTimer, Witness, conclude, start_load};
 use crate::client::Session;
 use crate::ensemble::{Ensemble, Settings};
+use crate::four_letter::ask;
 use crate::history::check::Guarantees;
+use crate::history::load::Load;
 use crate::server::Kind;
 use crate::wire::{ANY_VERSION, create_mode};
 
 /// The number of writes between two replacements.
 const WRITES: usize = 50;
+const PASSWORDS: &str = "ringkeeper.sessionPasswords";
 
 /// Replaces every member with the kind `run.other`, and then with its original kind.
 pub fn run(run: &Run) {
@@ -24,13 +27,23 @@ pub fn run(run: &Run) {
 
     let replacements = vec![run.other.clone(); ensemble.size()];
     for kinds in [&replacements, &run.kinds] {
+        let is_way_back = |(index, kind): (usize, &Kind)| {
+            !matches!(kind, Kind::Ringkeeper(_)) || is_downgrade(run, ensemble.member(index).kind(), kind)
+        };
+        if kinds.iter().enumerate().any(is_way_back) && has_secret_passwords(&ensemble) {
+            held = retire_passwords(&mut ensemble, &load, held);
+        }
+
         for (index, kind) in kinds.iter().enumerate() {
             let previous = ensemble.member(index).kind();
             println!("  member {index}: {} -> {}", previous.label(), kind.label());
             let _step = StepTimer::begin("replaced");
             if is_downgrade(run, ensemble.member(index).kind(), kind) {
                 prepare_way_back(&mut ensemble, index);
+            } else {
+                ensemble.terminate(index);
             }
+            ensemble.change_settings(index, |settings| settings.without(PASSWORDS));
             ensemble.replace(index, kind);
             load.wait_for_writes(WRITES);
             held = visit_all(&ensemble, held);
@@ -52,6 +65,24 @@ pub fn run(run: &Run) {
 fn is_downgrade(run: &Run, from: &Kind, to: &Kind) -> bool {
     let are_both_ours = matches!((from, to), (Kind::Ringkeeper(_), Kind::Ringkeeper(_)));
     are_both_ours && *from == run.other && from != to
+}
+
+fn has_secret_passwords(ensemble: &Ensemble) -> bool {
+    let metrics = ask(ensemble.address(0), "mntr").expect("the member serves");
+    metrics.contains("zk_secret_passwords\t1\n")
+}
+
+/// Takes the manual's step that gives every client a password which ZooKeeper and earlier releases accept.
+fn retire_passwords(ensemble: &mut Ensemble, load: &Load, mut held: Session) -> Session {
+    println!("  returning to computed passwords");
+    for index in 0..ensemble.size() {
+        ensemble.terminate(index);
+        ensemble.change_settings(index, |settings| settings.line(PASSWORDS, "computed"));
+        ensemble.restart(index);
+        load.wait_for_writes(WRITES);
+        held = visit_all(ensemble, held);
+    }
+    held
 }
 
 /// Takes the manual's steps before a return to an earlier release, and stops the member.

@@ -16,10 +16,11 @@ fn each_handshake_decides_whether_queued_requests_keep_their_extensions() {
         member: NO_MEMBER,
         session: NO_SESSION,
     };
-    let derived = tree::session::password(SessionId::new(SESSION));
+    let derived = tree::password::computed(SessionId::new(SESSION));
+    let secret = *b"RK and 14 others";
 
     let mut fixture = Fixture::new(1);
-    for password in [derived, [0; PASSWORD_LEN], derived, [7; PASSWORD_LEN]] {
+    for password in [derived, [0; PASSWORD_LEN], secret, [7; PASSWORD_LEN]] {
         fixture.finish_backoff();
         let Fixture { core, now, out } = &mut fixture;
         let xid = core.next_xid;
@@ -37,7 +38,7 @@ fn each_handshake_decides_whether_queued_requests_keep_their_extensions() {
         let [.., for_list, for_control] = &actions[..] else {
             panic!("{actions:?}")
         };
-        if password == derived {
+        if password == derived || password == secret {
             assert_eq!(*for_list, Action::Send(framed_with(xid, &list, b"page")));
             assert!(matches!(for_control, Action::Send(_)), "{for_control:?}");
         } else {

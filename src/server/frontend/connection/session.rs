@@ -7,6 +7,7 @@
 
 use ids::{Millis, SessionId};
 use proto::record::ConnectRequest;
+use tree::password::{self, Password};
 
 /// A touch interval lasts at most the session timeout divided by this.
 const TOUCHES_PER_TIMEOUT: i64 = 64;
@@ -17,6 +18,9 @@ pub(super) struct ClientSession {
     /// `None` until a handshake has been accepted.
     timeout_ms: Option<i32>,
     knows_read_only: bool,
+    /// The session's password, or `None` for the computed one. Until the session is granted, it is the password that
+    /// the client has presented, or the one that has been drawn for it.
+    password: Option<Password>,
     /// The time from which a touch is reported again.
     next_touch: Millis,
 }
@@ -28,6 +32,7 @@ impl ClientSession {
             id: SessionId::NONE,
             timeout_ms: None,
             knows_read_only: false,
+            password: None,
             next_touch: Millis::new(i64::MIN),
         }
     }
@@ -36,6 +41,16 @@ impl ClientSession {
     pub fn negotiate(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
         self.timeout_ms = Some(timeout_ms);
         self.knows_read_only = handshake.read_only.is_some();
+    }
+
+    /// Sets the password for the response to the handshake. `None` stands for the computed one.
+    pub fn set_password(&mut self, password: Option<Password>) {
+        self.password = password;
+    }
+
+    /// Returns the password of the granted session.
+    pub fn password(&self) -> Password {
+        self.password.unwrap_or_else(|| password::computed(self.id))
     }
 
     /// Stores the id of the session that the replica has created or resumed.

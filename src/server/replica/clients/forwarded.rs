@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use ahash::{HashMap, HashSet};
 use ids::{SessionId, Xid};
 
-use crate::mailbox::messages::{ReplyTo, Write};
+use crate::mailbox::messages::{NewSession, ReplyTo, Write};
 
 /// A forwarded request that the leader answers with a transaction. This member keeps the request until that transaction
 /// is announced, so that it can send the request to the next leader if the current one is lost.
@@ -24,8 +24,8 @@ pub enum ForwardedOp {
     CreateSession {
         /// The handshake to answer. `None` for a local session.
         reply_to: Option<ReplyTo>,
-        /// The session timeout in ms.
-        timeout_ms: i32,
+        /// Its timeout and password.
+        terms: NewSession,
     },
 }
 

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use futures_channel::oneshot;
 use ids::{SessionId, Zxid};
 
-use crate::mailbox::messages::{ClientConn, ReplyTo};
+use crate::mailbox::messages::{ClientConn, ReplyTo, Resume};
 use crate::replica::sessions::pending::Resumption;
 
 /// Waits for the result of a sync.
@@ -31,6 +31,9 @@ pub enum SyncWaiter {
     /// A handshake for a session that the leader has refused. The client gets the refusal only when the sync is
     /// answered, because a leader that has been replaced does not know the sessions that its successor has created.
     Refusal { origin: ClientConn, session: SessionId },
+    /// A handshake whose password the frontend's tree has not accepted. The tree may lack the session's creation or the
+    /// retirement of its secret password, so the frontend checks again when the sync is answered.
+    PasswordCheck(Box<Resume>),
     /// A barrier (`looking.rs`) whose clients are gone. Its answer must not be taken for that of a later sync.
     AbandonedBarrier,
 }
@@ -81,6 +84,7 @@ impl Syncs {
         let applying = self.applying.iter().map(|sync| &sync.waiter);
         applying.chain(&self.forwarded).filter_map(|waiter| match waiter {
             SyncWaiter::Client(ReplyTo { origin, .. }) | SyncWaiter::Refusal { origin, .. } => Some(*origin),
+            SyncWaiter::PasswordCheck(resume) => Some(resume.origin),
             SyncWaiter::Backup(_)
             | SyncWaiter::Revalidation(_)
             | SyncWaiter::Revalidated { .. }
@@ -93,16 +97,17 @@ impl Syncs {
         self.forwarded.push_front(SyncWaiter::AbandonedBarrier);
     }
 
-    /// Removes the syncs that wait to refuse a handshake, and returns the connections of those handshakes. Called when
-    /// a term ends.
+    /// Removes the syncs that may end by refusing a handshake, and returns the connections of those handshakes. Called
+    /// when a term ends.
     pub fn take_refusals(&mut self) -> Vec<ClientConn> {
         let mut origins = Vec::new();
         // Collects the connection of a refusal, and returns whether `waiter` is one.
         let mut collect_refusal = |waiter: &SyncWaiter| {
-            let SyncWaiter::Refusal { origin, .. } = waiter else {
-                return false;
-            };
-            origins.push(*origin);
+            match waiter {
+                SyncWaiter::Refusal { origin, .. } => origins.push(*origin),
+                SyncWaiter::PasswordCheck(resume) => origins.push(resume.origin),
+                _ => return false,
+            }
             true
         };
         self.forwarded.retain(|waiter| !collect_refusal(waiter));

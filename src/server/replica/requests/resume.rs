@@ -1,6 +1,7 @@
 //! Resumes a session on a new connection. The functions are in the order of these steps:
 //!
-//! 1. A frontend receives the handshake (`frontend/handshake.rs`), and its replica checks it.
+//! 1. A frontend receives the handshake (`frontend/handshake.rs`), and its replica checks it. A password that the
+//!    frontend's tree does not accept goes back to the frontend after a sync, and the handshake then starts again.
 //! 2. A learner asks its leader, with the packet REVALIDATE. A leader or a standalone server goes to the next step.
 //! 3. The leader gives the session to its new owner (`sessions.rs`), dismisses the old one, and orders a fence.
 //! 4. The leader replies once it has sent the learner the commits of the fence, if any, and of the session's writes
@@ -26,6 +27,9 @@
 //! is refused unless the leader or the session's new member knows all fences since the last zxid on the proxy's
 //! connection.
 //!
+//! While the ensemble gives out computed passwords, a *retirement* precedes the fence of a session that has a secret
+//! one. Every member then accepts the computed password too, and the response gives it to the client.
+//!
 //! Invariant: a session is resumed only after its fence has committed, and never while it is closing. Every member
 //! applies the fence before it serves under a later leader, and closes its connection unless the fence names it. A
 //! client that has seen a lost write cannot resume its session, because it may rely on that write, for example to hold
@@ -36,12 +40,13 @@ use ids::{SessionId, Sid, Xid, Zxid};
 use metrics::Counter;
 use probe::Probe;
 use tree::code::Code;
+use tree::password::{PasswordKind, SessionPassword};
 use tree::request::Request;
 use tree::tree::LastResume;
-use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, Txn};
+use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, RETIREMENT_CODE, RETIREMENT_CXID, Txn};
 
 use super::Requests;
-use crate::mailbox::messages::{ClientConn, Resume, ToFrontend};
+use crate::mailbox::messages::{ClientConn, PasswordCheck, Resume, ToFrontend};
 use crate::replica::clients::syncs::SyncWaiter;
 use crate::replica::leading::RequestSource;
 use crate::replica::learning::Learning;
@@ -65,9 +70,13 @@ impl Requests<'_> {
             moved_after: request.moved_after,
         };
         let is_local = self.state.is_read_only() || self.clients.sessions.is_local(session);
+        let password = match request.password {
+            PasswordCheck::Undecided(presented) if is_local => self.clients.sessions.locals().check(session, presented),
+            check => check,
+        };
 
         let is_lost = |seen| !is_local && self.db.tree().borrow().has_lost(seen, self.epoch());
-        if request.is_password_right && is_lost(seen) {
+        if password == PasswordCheck::Right && is_lost(seen) {
             Probe::ResumeAfterLostWrite.reach();
             return self.expire_after_loss(origin, session, seen);
         }
@@ -84,9 +93,13 @@ impl Requests<'_> {
         if self.reject_if_ahead(origin, seen) {
             return;
         }
-        if !request.is_password_right {
-            Probe::ResumeWithWrongPassword.reach();
-            return self.reject(origin, session);
+        match password {
+            PasswordCheck::Right => {}
+            PasswordCheck::Undecided(_) => return self.recheck_after_sync(request),
+            PasswordCheck::Wrong => {
+                Probe::ResumeWithWrongPassword.reach();
+                return self.reject(origin, session);
+            }
         }
         if self.is_superseded(resumption) {
             Probe::ResumeSuperseded.reach();
@@ -97,6 +110,14 @@ impl Requests<'_> {
         }
 
         self.attach(origin, resumption, is_local, seen);
+    }
+
+    /// Lets the frontend check a password again, once it has applied all that is committed by now.
+    fn recheck_after_sync(&mut self, request: Resume) {
+        if self.is_learner_without_space() {
+            return self.clients.frontends.disconnect(request.origin);
+        }
+        self.sync(SyncWaiter::PasswordCheck(Box::new(request)));
     }
 
     /// Declines a move that this server cannot check, because it does not know the fences far enough back. If it has a
@@ -146,7 +167,7 @@ impl Requests<'_> {
     }
 
     /// Returns the last transaction of `session` that is ordered, but not announced yet.
-    fn last_outstanding(&self, session: SessionId) -> Option<Zxid> {
+    pub(super) fn last_outstanding(&self, session: SessionId) -> Option<Zxid> {
         let mut outstanding = self.db.outstanding().iter();
         let last = outstanding.rfind(|committed| committed.txn.session == session)?;
         Some(last.txn.zxid)
@@ -266,12 +287,32 @@ impl Requests<'_> {
         }
         let previous = leading.sessions.transfer(session, owner);
 
+        // The response to a proxy's move does not reach the client, which would not learn of another password.
+        if resumption.moved_after.is_none() {
+            self.retire_password_if_due(session);
+        }
         if self.member.is_some() {
             self.fence_as_leader(resumption, previous, owner);
         } else if resumption.moved_after.is_none() {
             self.fence_as_standalone(session);
         }
         true
+    }
+
+    /// Orders the retirement of a session's secret password, if this server gives out computed ones.
+    fn retire_password_if_due(&mut self, session: SessionId) {
+        let tree = self.db.tree().borrow();
+        let is_secret = matches!(tree.session_password(session), Some(SessionPassword::Secret(_)));
+        let is_due = is_secret && self.db.shared().passwords.kind(&tree) == PasswordKind::Computed;
+        drop(tree);
+
+        if is_due && !self.db.room().rejects_writes() {
+            let source = RequestSource {
+                cxid: RETIREMENT_CXID,
+                ..RequestSource::by_server(session)
+            };
+            self.if_leading(|leading| leading.order(&Request::Refused(RETIREMENT_CODE), &source));
+        }
     }
 
     /// Orders a fence in two cases:

@@ -10,12 +10,15 @@
 //! A local session cannot move: any other server reports it as expired. On this server it survives a loss of the
 //! leader, if the client reconnects in time.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use config::LocalSessions;
 use ids::{Millis, SessionId, Sid};
 use tree::compaction::is_sparse;
+use tree::password::{PasswordHash, PresentedPassword, SessionPassword};
 use tree::session::SessionTracker;
+
+use crate::mailbox::messages::{NewSession, PasswordCheck};
 
 /// How long a leader remembers a closed global session, in ms. A lagging learner may still forward its writes, which
 /// must not be mistaken for those of a local session.
@@ -26,6 +29,8 @@ pub struct LocalSessionSet {
     policy: LocalSessions,
     tick_ms: i64,
     tracker: SessionTracker,
+    /// For each tracked session, the hash of its secret password, or `None` if it has the computed one.
+    password_hashes: HashMap<SessionId, Option<PasswordHash>>,
     /// Recently closed global sessions, oldest first.
     closed: VecDeque<(Millis, SessionId)>,
     /// The sessions in `closed`, for lookups.
@@ -39,6 +44,7 @@ impl LocalSessionSet {
             policy,
             tick_ms,
             tracker: SessionTracker::new(tick_ms),
+            password_hashes: HashMap::new(),
             closed: VecDeque::new(),
             closed_ids: HashSet::new(),
         }
@@ -54,27 +60,53 @@ impl LocalSessionSet {
         &self.tracker
     }
 
-    /// Like [`tracker`](LocalSessionSet::tracker), for adding, touching and removing sessions.
+    /// Like [`tracker`](LocalSessionSet::tracker), for touching and renewing sessions.
     pub fn tracker_mut(&mut self) -> &mut SessionTracker {
         &mut self.tracker
     }
 
-    /// Stops tracking a session that is about to become global, and returns its timeout. `None` if upgrading is
-    /// disabled.
-    pub fn upgrade(&mut self, session: SessionId) -> Option<i32> {
+    /// Adds a session.
+    pub fn open(&mut self, session: SessionId, terms: NewSession, now: Millis) {
+        self.tracker.track(session, terms.timeout_ms, now);
+        self.password_hashes.insert(session, terms.password_hash);
+    }
+
+    /// Removes a session. Ignores unknown sessions.
+    pub fn close(&mut self, session: SessionId) {
+        self.tracker.remove(session);
+        self.password_hashes.remove(&session);
+        if is_sparse(self.password_hashes.len(), self.password_hashes.capacity()) {
+            self.password_hashes.shrink_to_fit();
+        }
+    }
+
+    /// Decides whether `presented` is the password of a local session.
+    pub fn check(&self, session: SessionId, presented: PresentedPassword) -> PasswordCheck {
+        match self.password_hashes.get(&session) {
+            Some(&hash) if SessionPassword::new(hash).accepts(presented) => PasswordCheck::Right,
+            _ => PasswordCheck::Wrong,
+        }
+    }
+
+    /// Removes a session that is about to become global, and returns its terms. `None` if upgrading is disabled.
+    pub fn upgrade(&mut self, session: SessionId) -> Option<NewSession> {
         if self.policy != LocalSessions::UntilEphemeral {
             return None;
         }
-        let timeout_ms = self.tracker.timeout_ms(session)?;
-        self.tracker.remove(session);
+        let terms = NewSession {
+            timeout_ms: self.tracker.timeout_ms(session)?,
+            password_hash: *self.password_hashes.get(&session)?,
+        };
+        self.close(session);
         tracing::debug!(%session, "upgrading a local session to create an ephemeral");
-        Some(timeout_ms)
+        Some(terms)
     }
 
     /// Called when read-only mode ends. Its sessions are kept only if local sessions are enabled.
     pub fn end_read_only(&mut self) {
         if !self.are_enabled() {
             self.tracker = SessionTracker::new(self.tick_ms);
+            self.password_hashes = HashMap::new();
         }
     }
 

@@ -133,6 +133,15 @@ impl ZabHandler<'_> {
                 PeerPacket::Zab(packet)
             }
             Packet::Ping { .. } if self.zab.sending.is_in_snapshot(link) => return,
+            Packet::Hello(hello) => PeerPacket::Hello {
+                hello,
+                passwords: self.zab.shared.passwords.configured(),
+            },
+            Packet::UpToDate => {
+                self.passwords().decide();
+                self.passwords().report(link);
+                PeerPacket::Zab(packet)
+            }
             Packet::Sync => PeerPacket::Sync,
             Packet::Pong { last } => PeerPacket::Pong {
                 last,
@@ -470,6 +479,8 @@ impl ZabHandler<'_> {
     fn on_packet(&mut self, link: LinkId, packet: PeerPacket) {
         match packet {
             PeerPacket::Zab(packet) => self.on_zab_packet(link, packet),
+            PeerPacket::Hello { hello, .. } => self.on_zab_packet(link, Packet::Hello(hello)),
+            PeerPacket::Passwords(kind) => _ = self.passwords().adopt(kind),
             PeerPacket::Pong { last, touched } => {
                 self.with_requests(|requests, _| requests.if_leading(|leading| leading.on_touched(link, &touched)));
                 self.on_zab_packet(link, Packet::Pong { last });
@@ -550,6 +561,7 @@ impl ZabHandler<'_> {
 
         if let Packet::LeaderInfo { is_ringkeeper, .. } = packet {
             self.member.is_leader_ringkeeper = is_ringkeeper;
+            self.passwords().on_leader_info(link);
             self.zab.redial.on_reply();
         }
 

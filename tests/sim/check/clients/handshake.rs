@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use proto::jute::decode;
 use proto::record::ConnectResponse;
+use support::wire::session_password;
 
 use super::connection::Connection;
 use super::rivals::Rival;
@@ -184,7 +185,7 @@ impl Attempt {
         Ok(())
     }
 
-    /// Checks that a new session has an unused id, and is committed unless it may be local.
+    /// Checks that a new session has an unused id and a secret password, and is committed unless it may be local.
     fn check_new(
         &self,
         record: &SessionRecord,
@@ -193,6 +194,9 @@ impl Attempt {
     ) -> Result<(), &'static str> {
         if record.password.is_some() {
             return Err("sessions: another client has had the same id");
+        }
+        if response.password == Some(&session_password(response.session_id)) {
+            return Err("passwords: any client can compute the password of a new session");
         }
         if !may_be_local(response, facts) && !record.lifetime.was_opened() {
             return Err("sessions: no committed transaction opens the session");

@@ -20,7 +20,7 @@ const SHORT_TIMEOUT_MS: i32 = 4000;
 
 on_each_driver!(
     the_answer_to_a_handshake_depends_on_the_read_only_byte,
-    session_ids_count_up_and_their_passwords_follow_from_them,
+    session_ids_count_up,
     timeouts_are_clamped_on_every_attach,
     a_client_that_has_seen_a_later_zxid_is_refused,
     unknown_sessions_and_wrong_passwords_are_refused,
@@ -65,7 +65,7 @@ fn the_answer_to_a_handshake_depends_on_the_read_only_byte(driver: Driver) {
     );
 }
 
-fn session_ids_count_up_and_their_passwords_follow_from_them(driver: Driver) {
+fn session_ids_count_up(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let first = Session::open(server.address());
     let second = Session::open(server.address());
@@ -73,9 +73,6 @@ fn session_ids_count_up_and_their_passwords_follow_from_them(driver: Driver) {
     // The highest byte of a session id is the id of the server that created it.
     let server_id = first.id() >> 56;
     assert_eq!(server_id, 1, "a standalone server uses 1 for its id: {:#x}", first.id());
-    for session in [&first, &second] {
-        assert_eq!(session.granted.password, wire::session_password(session.id()));
-    }
 }
 
 fn timeouts_are_clamped_on_every_attach(driver: Driver) {
@@ -149,6 +146,7 @@ fn unknown_sessions_and_wrong_passwords_are_refused(driver: Driver) {
     for (session_id, password) in [
         (unknown_id, unknown_password),
         (id, wrong_password),
+        (id, wire::session_password(id).to_vec()),
         (id, vec![0; PASSWORD_LEN]),
         (id, vec![]),
         (-1, password),

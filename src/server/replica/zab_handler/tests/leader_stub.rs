@@ -40,7 +40,10 @@ impl Harness {
         let create_session = SessionTxn {
             zxid: Zxid::new(Epoch::new(EPOCH), 1),
             cxid: 0,
-            op: TxnOp::CreateSession { timeout_ms: TIMEOUT_MS },
+            op: TxnOp::CreateSession {
+                timeout_ms: TIMEOUT_MS,
+                password_hash: None,
+            },
         };
         harness.diff(&[create_session]);
         harness.activate(EPOCH);

@@ -42,7 +42,13 @@ fn the_first_ephemeral_upgrades_a_local_session() {
     assert!(
         matches!(
             ops(&sent)[..],
-            [TxnOp::CreateSession { timeout_ms: TIMEOUT_MS }, TxnOp::Create(_)]
+            [
+                TxnOp::CreateSession {
+                    timeout_ms: TIMEOUT_MS,
+                    password_hash: None
+                },
+                TxnOp::Create(_)
+            ]
         ),
         "{sent:?}"
     );
@@ -78,7 +84,7 @@ fn without_a_leader_the_last_state_is_served_read_only() {
     assert!(harness.advance_ms(900).is_empty(), "the session has not timed out yet");
 
     let wrong_password = Resume {
-        is_password_right: false,
+        password: PasswordCheck::Wrong,
         ..resume(ORIGIN, session)
     };
     let sent = harness.submit(|_| ToReplica::Resume(wrong_password));

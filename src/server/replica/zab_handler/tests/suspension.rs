@@ -227,7 +227,7 @@ fn handshakes_do_not_wait_for_the_next_leader() {
     let mut harness = Harness::with_two_writes();
     harness.submit(|reply_to| ToReplica::Open {
         reply_to,
-        timeout_ms: TIMEOUT_MS,
+        terms: NEW_SESSION,
         seen: Zxid::ZERO,
     });
     harness.lose_leader();
