@@ -111,7 +111,10 @@ mod tests {
                 cxid: Xid::new(0),
                 zxid: Zxid::from_u64(SNAPSHOT_ZXID.to_u64() + position.unsigned_abs()),
                 time: 0,
-                op: TxnOp::CreateSession { timeout_ms: 1 },
+                op: TxnOp::CreateSession {
+                    timeout_ms: 1,
+                    password_hash: None,
+                },
                 digest: *digest,
             };
             let mut entry = Vec::new();

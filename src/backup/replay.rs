@@ -187,6 +187,7 @@ impl<'l> Replay<'l> {
         for session in missing {
             let op = TxnOp::CreateSession {
                 timeout_ms: UNKNOWN_SESSION_TIMEOUT_MS,
+                password_hash: None,
             };
             let txn = Txn {
                 session,

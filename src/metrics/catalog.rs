@@ -68,6 +68,18 @@ pub const SERVER: &[Gauge] = &[
     ),
     number("global_sessions", "Sessions that every member knows."),
     number("local_sessions", "Sessions that only this server knows."),
+    number(
+        "secret_passwords",
+        "1 if new sessions get a secret password, or 0 if they get one that any client can compute.",
+    ),
+    number(
+        "secret_password_sessions",
+        "Global sessions that only their own client can resume.",
+    ),
+    number(
+        "computed_password_sessions",
+        "Global sessions whose password any client can compute.",
+    ),
     number("open_file_descriptor_count", "Open file descriptors."),
     number("max_file_descriptor_count", "The limit on open file descriptors."),
     number(

@@ -47,14 +47,15 @@ use runtime::notify::Notify;
 use runtime::request_channel::RequestChannel;
 use runtime::{Task, work};
 use security::certificates::Certificates;
-use shared::Shared;
 use shared::channels::{BackupChannels, NodeQuery, NodeView};
 use shared::polling::Polling;
+use shared::{PasswordPolicy, Shared};
 use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
 use storage::segment::Format;
 use storage::{Disk, Strategy, Wait};
 use tree::code::Code;
+use tree::password::PasswordKind;
 use tree::tree::Tree;
 use tuning::{Plan, Role};
 use zab::outbox::Epochs;
@@ -129,6 +130,11 @@ impl ExecutorContext {
         let frontend_count = plan.holders(Role::Serve).count();
         let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
         shared.polling = Polling::new(polling::rule(&config, plan));
+        if !added.allows_secret_passwords {
+            shared.passwords = PasswordPolicy::new(PasswordKind::Computed);
+        } else if config.membership.is_none() {
+            shared.passwords.decide(PasswordKind::Secret);
+        }
         let link = match &config.membership {
             Some(membership) => Some(server_link_settings(membership, added.observer_master_port)?),
             None => None,

@@ -19,6 +19,7 @@ pub mod file_guard;
 mod lease;
 mod log_pressure;
 mod observations;
+mod passwords;
 pub mod polling;
 pub mod purge_pause;
 pub mod replica_progress;
@@ -28,6 +29,7 @@ pub mod shedding;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use metrics::Metrics;
+use tree::password::PasswordKind;
 
 use client_limits::ClientLimits;
 use compaction::Compaction;
@@ -39,6 +41,7 @@ pub use durable_report::DurableReport;
 pub use lease::MemberLease;
 pub use log_pressure::{LogPressure, LogRoom};
 pub use observations::Observations;
+pub use passwords::PasswordPolicy;
 use replica_progress::ReplicaProgress;
 use scrubbing::Scrubbing;
 use shedding::Shedding;
@@ -56,6 +59,8 @@ pub struct Shared {
     pub counters: Counters,
     /// Status flags and hints, which a reader may see with a delay.
     pub observations: Observations,
+    /// Which kind of password new sessions get.
+    pub passwords: PasswordPolicy,
     /// Whether the replica makes progress.
     pub replica_progress: ReplicaProgress,
     /// How far followers may be ahead of this leader.
@@ -86,6 +91,7 @@ impl Shared {
             connections: ConnectionCounts::new(frontend_count),
             counters: Counters::default(),
             observations: Observations::default(),
+            passwords: PasswordPolicy::new(PasswordKind::Secret),
             replica_progress: ReplicaProgress::default(),
             durable_report: DurableReport::default(),
             scrubbing: Scrubbing::default(),

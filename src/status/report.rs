@@ -71,6 +71,8 @@ impl ConnStatus {
 pub struct ConnSessionStatus {
     /// The session.
     pub id: SessionId,
+    /// Whether the id suffices to resume the session.
+    pub has_computed_password: bool,
     /// The abbreviation of the last operation answered.
     pub last_op: &'static str,
     /// When the connection was made, ms since 1970.
@@ -363,6 +365,7 @@ mod tests {
         };
         let session = ConnSessionStatus {
             id: SessionId::new(0x0100_0011_56b2_0000),
+            has_computed_password: false,
             last_op: "PING",
             established_ms: 5,
             timeout_ms: 4000,

@@ -157,7 +157,14 @@ mod tests {
     fn tree_with(epochs: impl IntoIterator<Item = u32>) -> Tree {
         let mut tree = Tree::new(1, TreeOptions::default());
         for epoch in epochs {
-            apply(&mut tree, zxid(epoch, 1), TxnOp::CreateSession { timeout_ms: 1000 });
+            apply(
+                &mut tree,
+                zxid(epoch, 1),
+                TxnOp::CreateSession {
+                    timeout_ms: 1000,
+                    password_hash: None,
+                },
+            );
             apply(&mut tree, zxid(epoch, 2), TxnOp::Error(0));
         }
         tree

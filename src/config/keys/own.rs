@@ -102,6 +102,16 @@ pub(super) const KEYS: &[Key] = &[
         "The number of ephemeral znodes that one session may have; `auto` is one per 4 KiB of the available memory but \
          at most 500,000, and 0 means no limit.",
     ),
+    key(
+        "ringkeeper.sessionPasswords",
+        Own,
+        any_case_word(&["secret", "computed"]),
+        "secret",
+    )
+    .about(
+        "`computed` gives clients the session passwords that ZooKeeper and Ringkeeper up to 0.5.0 accept, and that any \
+         client can compute. Use it only to go back to those. On one member, it affects the whole ensemble.",
+    ),
     key("ringkeeper.resultBufferMb", Own, int(0, 65_536, "MiB"), "32")
         .about("The memory per serving core for recent results, which let a proxy move busy sessions; 0 disables it."),
     key("ringkeeper.slowRequestMs", Own, int(0, 3_600_000, "ms"), "1000")

@@ -123,7 +123,10 @@ fn epochs(accepted: u32, current: u32) -> Epochs {
 }
 
 fn txn(zxid: Zxid) -> Txn {
-    let op = TxnOp::CreateSession { timeout_ms: 1000 };
+    let op = TxnOp::CreateSession {
+        timeout_ms: 1000,
+        password_hash: None,
+    };
     Txn {
         session: SessionId::new(zxid.to_u64() as i64),
         cxid: Xid::new(0),

@@ -24,6 +24,7 @@ use status::roles::{FrontendStatus, Mode};
 use status::status_report::StatusReport;
 use status::text::{INCOMPLETE, NOT_SERVING, TextOptions};
 use tree::acl::AclList;
+use tree::password::PasswordKind;
 use tree::tree::{CONFIG, Tree};
 use zab::origin::EnsembleId;
 
@@ -325,6 +326,12 @@ impl<'a> Reporter<'a> {
         gauge(out, "session_limit", limit_or_zero(session_limit));
         gauge(out, "global_sessions", tree.sessions().len());
         gauge(out, "local_sessions", query.replica.local_sessions);
+
+        let are_secret = shared.passwords.kind(&tree) == PasswordKind::Secret;
+        let secret_count = tree.secret_password_count();
+        gauge(out, "secret_passwords", usize::from(are_secret));
+        gauge(out, "secret_password_sessions", secret_count);
+        gauge(out, "computed_password_sessions", tree.sessions().len() - secret_count);
     }
 
     /// Writes the gauges of client connections and their authentication.

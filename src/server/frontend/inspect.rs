@@ -301,6 +301,7 @@ fn session_status(conn: &Conn) -> Option<ConnSessionStatus> {
     let stats = conn.stats();
     Some(ConnSessionStatus {
         id: conn.session(),
+        has_computed_password: conn.password() == tree::password::computed(conn.session()),
         last_op: stats.last_op(),
         established_ms: stats.established.to_i64(),
         timeout_ms: conn.timeout_ms(),

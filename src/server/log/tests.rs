@@ -95,7 +95,10 @@ impl Harness {
 }
 
 fn txn(zxid: Zxid) -> Txn {
-    let op = TxnOp::CreateSession { timeout_ms: 1000 };
+    let op = TxnOp::CreateSession {
+        timeout_ms: 1000,
+        password_hash: None,
+    };
     Txn {
         session: SessionId::new(zxid.to_u64() as i64),
         cxid: Xid::new(0),

@@ -36,6 +36,7 @@ use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
 use zab::sync::LogLookup;
 
+pub use super::handshakes::{NewSession, PasswordCheck};
 use super::{BATCH_LEN_MAX, BATCH_MAX_BYTES, Weigh};
 
 /// Identifies a connection by its slot on a frontend. The generation distinguishes it from earlier users of the
@@ -181,7 +182,7 @@ pub struct Resume {
     /// The last transaction that the client has seen.
     pub seen: Zxid,
     /// Whether the client sent the session's correct password.
-    pub is_password_right: bool,
+    pub password: PasswordCheck,
     /// `None` if the client resumes the session itself. If a proxy moves the session, this is the last zxid that the
     /// proxy saw on the previous connection. The move is refused if the client has resumed the session after that zxid.
     pub moved_after: Option<Zxid>,
@@ -209,8 +210,8 @@ pub enum ToReplica {
     Open {
         /// The request to answer.
         reply_to: ReplyTo,
-        /// Negotiated timeout.
-        timeout_ms: i32,
+        /// Its timeout and password.
+        terms: NewSession,
         /// The last transaction that the client has seen.
         seen: Zxid,
     },
@@ -321,6 +322,8 @@ pub enum ToFrontend {
     SessionGranted(ConnId, SessionId),
     /// The session does not exist or is closing, or the password is wrong.
     SessionRefused(ConnId, SessionId),
+    /// Decide on the password of this handshake, and send it again.
+    RecheckPassword(Box<Resume>),
     /// Close the connection without a reply, because the client has seen this zxid, which this server lacks.
     Ahead(ConnId, Zxid),
     /// Close the connection without a reply, because it no longer owns its session.

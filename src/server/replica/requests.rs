@@ -21,7 +21,7 @@ use super::leading::{Leading, with_decoded};
 use super::learning::Learning;
 use super::member::Member;
 use super::state::ReplicaState;
-use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica, Write};
+use crate::mailbox::messages::{ClientConn, Committed, NewSession, ReplyTo, ToFrontend, ToReplica, Write};
 
 /// The id of a confirmation round that no leader ever confirms. A sync gets this id if it arrives when the Zab peer no
 /// longer leads.
@@ -127,12 +127,12 @@ impl Requests<'_> {
 
     /// Orders or forwards the transaction that creates a session. `reply_to` is the handshake to answer, or `None` if
     /// a local session becomes global.
-    pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
+    pub fn create_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
         Probe::LocalSessionUpgraded.reach_if(reply_to.is_none());
         if let Some(mut leading) = self.leading() {
-            leading.create_own_session(session, timeout_ms, reply_to);
+            leading.create_own_session(session, terms, reply_to);
         } else if let Some(mut learning) = self.learning() {
-            learning.create_session(session, timeout_ms, reply_to);
+            learning.create_session(session, terms, reply_to);
         }
     }
 
@@ -163,6 +163,10 @@ impl Requests<'_> {
                 // A refusal needs only the confirmation of the leader. It does not wait for earlier proposals to
                 // commit, because refusals would then pile up while the disks are stalled.
                 SyncWaiter::Refusal { .. } => self.complete_sync(sync.waiter),
+                // For the same reason, a password waits only for proposals that could make it right.
+                SyncWaiter::PasswordCheck(ref resume) if self.last_outstanding(resume.session).is_none() => {
+                    self.complete_sync(sync.waiter);
+                }
                 waiter => self.complete_sync_after(sync.upto, waiter),
             }
         }
@@ -223,11 +227,7 @@ impl Requests<'_> {
             // This member serves no clients, and the connection that sent the request is being closed. Drop the
             // request.
             _ if !self.state.is_serving() && !self.state.is_read_only() => {}
-            ToReplica::Open {
-                reply_to,
-                timeout_ms,
-                seen,
-            } => self.open(reply_to, timeout_ms, seen),
+            ToReplica::Open { reply_to, terms, seen } => self.open(reply_to, terms, seen),
             ToReplica::Resume(request) => self.resume(request),
             ToReplica::Close { reply_to, session, .. } if sessions.is_local(session) => {
                 self.close_local(reply_to, session);
@@ -262,7 +262,7 @@ impl Requests<'_> {
     }
 
     /// Starts a session. A global one exists when its transaction is committed.
-    fn open(&mut self, reply_to: ReplyTo, timeout_ms: i32, seen: Zxid) {
+    fn open(&mut self, reply_to: ReplyTo, terms: NewSession, seen: Zxid) {
         let is_local = self.state.is_read_only() || self.clients.sessions.locals().are_enabled();
         if !is_local && !self.reaches_leader() {
             return;
@@ -275,8 +275,7 @@ impl Requests<'_> {
             let awaited = self.awaited_by_client(seen);
             let sessions = &mut self.clients.sessions;
             let session = sessions.create(reply_to.origin);
-            let tracker = sessions.locals_mut().tracker_mut();
-            tracker.track(session, timeout_ms, self.now.monotonic);
+            sessions.locals_mut().open(session, terms, self.now.monotonic);
             return sessions.grant_after(awaited, session, reply_to.origin);
         }
 
@@ -289,7 +288,7 @@ impl Requests<'_> {
             return;
         }
         let session = self.clients.sessions.create(reply_to.origin);
-        self.create_session(session, timeout_ms, Some(reply_to));
+        self.create_session(session, terms, Some(reply_to));
     }
 
     /// Rejects a client that has seen a later zxid than this server has, and returns whether it did. Such a client must
@@ -357,7 +356,7 @@ impl Requests<'_> {
         let is_owner = self.clients.sessions.is_owner(session, write.reply_to.origin);
         if is_owner && !is_refused_anyway && makes_ephemeral(&write) {
             match self.clients.sessions.locals_mut().upgrade(session) {
-                Some(timeout_ms) => self.create_session(session, timeout_ms, None),
+                Some(terms) => self.create_session(session, terms, None),
                 // The reply to a multi must identify the failed operation, so the leader rejects it instead.
                 None if write.op == OpCode::Multi => {}
                 None => {
@@ -424,6 +423,12 @@ impl Requests<'_> {
             SyncWaiter::Revalidation(resumption) => self.send_revalidation(resumption),
             SyncWaiter::Revalidated { session, is_valid } => self.finish_revalidation(session, is_valid),
             SyncWaiter::Refusal { origin, session } => self.reject(origin, session),
+            SyncWaiter::PasswordCheck(resume) => {
+                let frontend = resume.origin.frontend;
+                self.clients
+                    .frontends
+                    .post(frontend, ToFrontend::RecheckPassword(resume));
+            }
         }
     }
 }

@@ -277,7 +277,7 @@ impl Sessions {
 
     /// Removes a local session and closes its connection. Its client sees it as expired.
     pub fn end_local(&mut self, session: SessionId) {
-        self.locals.tracker_mut().remove(session);
+        self.locals.close(session);
         self.evict(session);
     }
 

@@ -10,7 +10,7 @@ use storage::{Log, LogOptions, OsDisk};
 use tree::tree::TreeOptions;
 
 use super::*;
-use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, Resume, Write};
+use crate::mailbox::messages::{ClientConn, ConnId, NewSession, PasswordCheck, ReplyTo, Resume, Write};
 use crate::mailbox::{Inlet, near};
 
 const RECORD_LEN_MAX: usize = 64 << 10;
@@ -39,7 +39,10 @@ fn open() -> ToReplica {
             origin: conn(0),
             request_id: 1,
         },
-        timeout_ms: TIMEOUT_MS,
+        terms: NewSession {
+            timeout_ms: TIMEOUT_MS,
+            password_hash: None,
+        },
         seen: Zxid::ZERO,
     }
 }
@@ -132,7 +135,7 @@ fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
             session: FIRST_SESSION,
             timeout_ms: TIMEOUT_MS,
             seen: Zxid::ZERO,
-            is_password_right: true,
+            password: PasswordCheck::Right,
             moved_after: None,
         };
         replica.handle(ToReplica::Resume(resume), now);

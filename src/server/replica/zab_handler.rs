@@ -12,6 +12,7 @@ mod election_port;
 mod event_log;
 mod heartbeats;
 mod packets;
+mod passwords;
 mod priority;
 mod probes;
 mod receiving;
@@ -53,6 +54,7 @@ use super::snapshots::WriteError;
 use super::state::ReplicaState;
 use crate::mailbox::messages::{Committed, FromLog, ToFrontend, ToLog};
 use election_port::ElectionPort;
+use passwords::Passwords;
 use receiving::IncomingSnapshot;
 use sending::Progress;
 pub use state::ZabState;
@@ -113,6 +115,9 @@ impl ZabHandler<'_> {
         self.zab.stats.log_changes(self.member, self.metrics, now);
         self.compare_digests(DigestPoll::on_tick);
 
+        if self.state.leads() {
+            self.passwords().decide();
+        }
         self.zab.priority.update(self.member);
         self.zab.probes.on_tick(self.member);
         self.hand_over_if_due();
@@ -238,6 +243,13 @@ impl ZabHandler<'_> {
         };
         act(&mut requests, self.controls);
         self.run_actions();
+    }
+
+    fn passwords(&mut self) -> Passwords<'_> {
+        Passwords {
+            member: self.member,
+            db: self.db,
+        }
     }
 
     /// Runs `act` on the election port, and executes the resulting actions.

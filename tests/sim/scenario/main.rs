@@ -35,6 +35,7 @@ mod new_addresses;
 mod overlap;
 mod overload;
 mod overwritten_files;
+mod passwords;
 mod priority;
 mod reaping;
 mod removed_files;

@@ -67,7 +67,11 @@ struct EnsemblePair {
 
 /// Starts two voters and an observer, and writes through each of them.
 fn start_with_history(kind: Kind) -> Ensemble {
-    let settings = Settings::new().observers(1).property("readonlymode.enabled", true);
+    // The hash of a secret password would show in the size of the smallest proposal.
+    let settings = Settings::new()
+        .observers(1)
+        .property("readonlymode.enabled", true)
+        .property("ringkeeper.sessionPasswords", "computed");
     let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], settings);
     for mode in [Mode::Leader, Mode::Follower, Mode::Observer] {
         let mut session = ensemble.session(wait_for_member(&ensemble, mode));

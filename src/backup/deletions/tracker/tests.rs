@@ -121,7 +121,14 @@ fn an_ephemeral_znode_is_reported_only_under_its_own_path() {
         ..node("/a/e")
     });
     let steps = vec![
-        (7, 0, TxnOp::CreateSession { timeout_ms: 1 }),
+        (
+            7,
+            0,
+            TxnOp::CreateSession {
+                timeout_ms: 1,
+                password_hash: None,
+            },
+        ),
         (7, 0, ephemeral.clone()),
         (7, 0, delete("/a/e")),
         (7, 0, ephemeral),

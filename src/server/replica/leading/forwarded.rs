@@ -14,6 +14,7 @@ use tree::session::SessionState;
 use zab::message::LinkId;
 
 use super::{Leading, RequestSource};
+use crate::mailbox::messages::NewSession;
 use crate::replica::member::Member;
 use crate::replica::sessions::{LearnerLink, Owner};
 
@@ -82,9 +83,13 @@ impl Leading<'_> {
         match OpCode::from_wire(opcode) {
             Some(OpCode::Sync) => self.member().input(|peer, _, out| peer.on_sync(learner.link, out)),
             Some(OpCode::CreateSession) => {
-                let timeout = body.first_chunk().ok_or(Code::MarshallingError)?;
+                let (timeout, rest) = body.split_first_chunk().ok_or(Code::MarshallingError)?;
+                let terms = NewSession {
+                    timeout_ms: i32::from_be_bytes(*timeout),
+                    password_hash: codec::txn::decode_password_hash(rest),
+                };
                 self.sessions.transfer(session, Owner::There(learner));
-                self.create_session(i32::from_be_bytes(*timeout), source);
+                self.create_session(terms, source);
             }
             Some(OpCode::CloseSession) => {
                 // ZooKeeper accepts a close from any member, so a late close can end a session that has moved. We

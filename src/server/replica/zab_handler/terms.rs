@@ -258,6 +258,7 @@ impl ZabHandler<'_> {
         // timeouts of their current connections instead of those stored in the tree.
         sequencer.renew_all(self.clients.sessions.reports_mut().end_all(now), now);
         tracing::info!(sessions = sequencer.tracker().len(), "leading");
+        self.passwords().decide();
         *self.state = ReplicaState::Leader(term, sequencer, Fences::default());
         Mode::Leader
     }
@@ -342,7 +343,7 @@ fn repeat_unanswered(requests: &mut Requests<'_>, suspended: Option<Vec<ToReplic
                 cxid,
             }),
             ForwardedOp::CreateSession { .. } if sessions.owner(session).is_none() => {}
-            ForwardedOp::CreateSession { timeout_ms, .. } => requests.create_session(session, timeout_ms, None),
+            ForwardedOp::CreateSession { terms, .. } => requests.create_session(session, terms, None),
         }
     }
 

@@ -34,7 +34,9 @@ use zab::settings::ZabLimits;
 
 use super::*;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
-use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, Resume, ToFrontend, ToReplica, Write};
+use crate::mailbox::messages::{
+    ClientConn, ConnId, NewSession, PasswordCheck, ReplyTo, Resume, ToFrontend, ToReplica, Write,
+};
 use crate::mailbox::{BATCH_MAX_BYTES, Inlet, Weigh, near};
 use crate::replica::clients::syncs::{SyncWaiter, UnconfirmedSync};
 use crate::replica::log_port::LogPort;
@@ -270,7 +272,7 @@ impl Harness {
     fn open(&mut self) -> SessionId {
         let sent = self.submit(|reply_to| ToReplica::Open {
             reply_to,
-            timeout_ms: TIMEOUT_MS,
+            terms: NEW_SESSION,
             seen: Zxid::ZERO,
         });
         let [ToFrontend::SessionGranted(_, session)] = sent[..] else {
@@ -312,7 +314,7 @@ fn resume(origin: ClientConn, session: SessionId) -> Resume {
         session,
         timeout_ms: TIMEOUT_MS,
         seen: Zxid::ZERO,
-        is_password_right: true,
+        password: PasswordCheck::Right,
         moved_after: None,
     }
 }
@@ -372,6 +374,10 @@ fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() 
 /// A session created by another member.
 const SESSION: SessionId = SessionId::new(0x0200_0000_0000_0001);
 const TIMEOUT_MS: i32 = 1000;
+const NEW_SESSION: NewSession = NewSession {
+    timeout_ms: TIMEOUT_MS,
+    password_hash: None,
+};
 
 /// Returns a follower of member 2. The test acts as the leader.
 fn follower() -> Harness {

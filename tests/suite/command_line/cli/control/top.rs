@@ -18,11 +18,17 @@ fn rows<'v>(top: &'v Value, table: &str) -> &'v [Value] {
 }
 
 #[test]
-fn session_ids_need_write_permission_or_cons() {
+fn ids_of_sessions_with_computed_passwords_need_write_permission_or_cons() {
     let as_super = " --auth digest:super:secret";
-    for (whitelist, options) in [("srvr", ""), ("srvr", as_super), ("srvr,cons", "")] {
-        let is_shown = options == as_super || whitelist.contains("cons");
-        let settings = Settings::new().line("4lw.commands.whitelist", whitelist);
+    for (passwords, whitelist, options, is_shown) in [
+        ("secret", "srvr", "", true),
+        ("computed", "srvr", "", false),
+        ("computed", "srvr", as_super, true),
+        ("computed", "srvr,cons", "", true),
+    ] {
+        let settings = Settings::new()
+            .line("4lw.commands.whitelist", whitelist)
+            .line("ringkeeper.sessionPasswords", passwords);
         let server = start(settings.property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST));
         let session = Session::open(server.address());
 
