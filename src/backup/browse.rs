@@ -166,7 +166,7 @@ fn handshake(stream: &mut TcpStream) -> io::Result<()> {
         protocol_version: 0,
         timeout_ms: request.timeout_ms.max(1),
         session_id: session.to_i64(),
-        password: Some(&tree::session::password(session)),
+        password: Some(&tree::password::computed(session)),
         read_only: request.read_only.map(|_| false),
     };
     send(stream, |writer| response.encode(writer))

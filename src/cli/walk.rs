@@ -106,7 +106,7 @@ impl Visit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalkStep {
     /// The walk has reached a znode. Its descendants follow.
-    Enter(Visit),
+    Enter(Box<Visit>),
     /// All descendants of the znode at this path have been visited.
     Leave(String),
 }
@@ -208,7 +208,7 @@ impl Walk {
             };
             if let Some(visit) = level.ready.pop_front() {
                 let visit = self.enter(visit).await?;
-                return Ok(Some(WalkStep::Enter(visit)));
+                return Ok(Some(WalkStep::Enter(Box::new(visit))));
             }
 
             let paths = level.next_batch(&self.client, &self.root, self.detail).await?;
@@ -227,7 +227,7 @@ impl Walk {
     pub async fn next_node(&mut self) -> Result<Option<Visit>, ClientError> {
         loop {
             match self.next().await? {
-                Some(WalkStep::Enter(visit)) => return Ok(Some(visit)),
+                Some(WalkStep::Enter(visit)) => return Ok(Some(*visit)),
                 Some(WalkStep::Leave(_)) => {}
                 None => return Ok(None),
             }
