@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::Disk;
 use crate::error::GenerationError;
+use crate::segment::HeaderStatus;
 use crate::{segment, snapshot};
 
 /// Returns the directory of generation `number` under `base`.
@@ -93,6 +94,43 @@ pub async fn move_generation<D: Disk>(disk: &D, dir: &Path, to: &Path) -> Result
     disk.sync_dir(to)
         .await
         .map_err(GenerationError::io("sync the directory", to))
+}
+
+/// Removes the files that loading a replaced generation does not read: all snapshots but the newest, the segments before
+/// that one, and spare segments.
+///
+/// # Errors
+/// If a system call fails. The call can be retried.
+pub async fn trim_generation<D: Disk>(disk: &D, snapshot_dir: &Path, log_dir: &Path) -> Result<(), GenerationError> {
+    let list = async |dir: &Path| disk.list(dir).await.map_err(GenerationError::io("list", dir));
+    let snapshots = list(snapshot_dir).await?;
+    let segments = list(log_dir).await?;
+    let newest_seq = snapshots.iter().filter_map(|entry| snapshot::seq_of(&entry.name)).max();
+
+    let mut unneeded = Vec::new();
+    for entry in &snapshots {
+        if snapshot::seq_of(&entry.name).is_some_and(|seq| Some(seq) < newest_seq) {
+            unneeded.push(snapshot_dir.join(&entry.name));
+        }
+    }
+
+    let mut has_found_first = false;
+    for entry in segments.iter().rev() {
+        let path = log_dir.join(&entry.name);
+        let is_segment = segment::index_of(&entry.name).is_some();
+        if segment::spare_number_of(&entry.name).is_some() || (is_segment && has_found_first) {
+            unneeded.push(path);
+        } else if is_segment {
+            let map = disk.map_async(&path).await.map_err(GenerationError::io("map", &path))?;
+            let status = disk.unblock(move || segment::mapped_header(&map)).await;
+            has_found_first = matches!(status, Ok(HeaderStatus::Header(header)) if Some(header.prev_seq) < newest_seq);
+        }
+    }
+
+    for path in unneeded {
+        disk.remove(&path).await.map_err(GenerationError::io("remove", &path))?;
+    }
+    Ok(())
 }
 
 /// Returns whether a directory could not be removed because it holds other files or is a mount point.

@@ -50,7 +50,7 @@ pub use error::{
     AppendError, GenerationError, LockError, OpenError, PrepareError, PurgeError, ReadError, RegisterError,
     RepairError, SnapshotError, SyncError, TruncateError,
 };
-pub use generation::{generation_dir, move_generation, prepare_generation, remove_generation};
+pub use generation::{generation_dir, move_generation, prepare_generation, remove_generation, trim_generation};
 pub use inspect::{LogPresence, LogSummary};
 pub use lock::DirLock;
 pub use log::{Located, Log, LogCursor, LogOptions, Truncated, Window, WindowEvent, Written, WrittenBy};

@@ -34,6 +34,9 @@ pub const ALIGN: usize = 8;
 
 /// Marks the last batch of a segment. The log continues in the next segment.
 pub const FLAG_CLOSES: u32 = 1;
+/// The position of the *commit distance* in the flags. It is 1 if every record before the batch was known to be
+/// committed, 1 more for each seq that the commit point was behind, and 0 if that point is unknown or too far behind.
+const COMMIT_DISTANCE_SHIFT: u32 = 1;
 
 /// A position in the log: a segment index and an offset. Positions compare in log order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -64,7 +67,7 @@ pub struct Batch {
     pub len: u32,
     /// Number of records.
     pub count: u32,
-    /// See [`FLAG_CLOSES`].
+    /// [`FLAG_CLOSES`], and the commit distance.
     pub flags: u32,
     /// Crc of the record before this batch.
     pub chain: u32,
@@ -95,6 +98,15 @@ impl Batch {
     /// Returns whether this is the last batch of its segment.
     pub(crate) fn closes_segment(&self) -> bool {
         self.flags & FLAG_CLOSES != 0
+    }
+
+    /// Returns the seq up to which records were known to be committed when this batch was written, or 0. `prev_seq` is
+    /// the highest seq before the batch.
+    pub(crate) fn committed_seq(&self, prev_seq: u64) -> u64 {
+        match self.flags >> COMMIT_DISTANCE_SHIFT {
+            0 => 0,
+            distance => prev_seq.saturating_sub(u64::from(distance - 1)),
+        }
     }
 
     /// Writes the header of a batch that starts at `offset` of its segment.
@@ -138,6 +150,18 @@ impl Batch {
             end_chain: u32_at(bytes, 44),
             gap: u32_at(bytes, 60),
         })
+    }
+}
+
+/// Returns the flags with which a batch after `prev_seq` records the commit point `committed_seq`.
+pub(crate) fn commit_flags(prev_seq: u64, committed_seq: u64) -> u32 {
+    if committed_seq == 0 {
+        return 0;
+    }
+    let distance = prev_seq.saturating_sub(committed_seq) + 1;
+    match u32::try_from(distance) {
+        Ok(distance) if distance <= u32::MAX >> COMMIT_DISTANCE_SHIFT => distance << COMMIT_DISTANCE_SHIFT,
+        _ => 0,
     }
 }
 

@@ -36,6 +36,8 @@ pub(super) struct Chunk<F: DiskFile> {
     pub chain_before: u32,
     /// The CRC of the last record so far.
     pub chain: u32,
+    /// The highest seq before this batch.
+    prev_seq: u64,
     pub last_seq: u64,
     /// Whether the write also covers the next block, and stores a *witness* there: a copy of this empty batch. The
     /// witness still proves that the preceding records were durable if the block that they share with this batch is
@@ -81,6 +83,7 @@ impl<F: DiskFile> Chunk<F> {
             flags: 0,
             chain_before: active.cursor.chain,
             chain: active.cursor.chain,
+            prev_seq: active.cursor.last_seq,
             last_seq: active.cursor.last_seq,
             has_witness: false,
         }
@@ -162,13 +165,13 @@ impl<F: DiskFile> Chunk<F> {
     }
 
     /// Completes the header and pads the last block. Returns the number of bytes to write, a multiple of [`BLOCK`].
-    pub fn seal(&mut self, durable: Position) -> usize {
+    pub fn seal(&mut self, durable: Position, committed_seq: u64) -> usize {
         let batch = Batch {
             segment_id: self.segment_id,
             durable,
             len: u32::try_from(self.records_len()).expect("a segment is at most 1 GiB"),
             count: self.count,
-            flags: self.flags,
+            flags: self.flags | record::commit_flags(self.prev_seq, committed_seq),
             chain: self.chain_before,
             end_chain: self.chain,
             gap: self.gap,

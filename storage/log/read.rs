@@ -21,6 +21,7 @@
 //! `read_after`, `locate` and `next` block the thread while the disk reads. A server uses the methods in `background`.
 
 mod background;
+mod commit_point;
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -342,6 +343,8 @@ struct ScanPosition {
     batch: Option<CurrentBatch>,
     /// Whether the scan has passed the batch that closes the segment.
     closed: bool,
+    /// The highest commit point in the batch headers that the scan has passed, or 0.
+    committed_seq: u64,
 }
 
 /// A scan over the durable records of one segment.
@@ -395,6 +398,7 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             at: Cursor::start(&header),
             batch: None,
             closed: false,
+            committed_seq: 0,
         };
         Ok(Scan {
             segment: info,
@@ -479,6 +483,7 @@ impl<M: DiskMap> Scan<M> {
 
         let records_at = batch.records_at(at.offset);
         self.position.at.offset = records_at;
+        self.position.committed_seq = self.position.committed_seq.max(batch.committed_seq(at.last_seq));
         self.update_batch(CurrentBatch {
             left: batch.count,
             end: records_at + u64::from(batch.len),

@@ -31,6 +31,8 @@ pub(crate) struct State<F: DiskFile> {
     /// The position up to which the log is durable.
     pub durable: Position,
     pub durable_seq: u64,
+    /// The highest seq that the caller has reported as committed since the log was opened, or 0.
+    pub(super) committed_seq: u64,
     /// Whether the last durable batch holds records, so that no later batch proves them durable yet. Without that
     /// proof, recovery would treat damage to the batch as a torn write. `Log::mark` writes the proof.
     pub(super) needs_proof: bool,
@@ -109,6 +111,7 @@ impl<F: DiskFile> State<F> {
                 offset: active.cursor.offset,
             },
             durable_seq: active.cursor.last_seq,
+            committed_seq: 0,
             active,
             next: None,
             next_format: last.format.min(format_max),
@@ -235,6 +238,7 @@ impl<F: DiskFile> State<F> {
         };
         self.activate(next.file, header);
         self.durable_seq = end.last_seq;
+        self.committed_seq = self.committed_seq.min(end.last_seq);
         self.truncations += 1;
         dropped_segments
     }
@@ -387,7 +391,7 @@ impl<F: DiskFile> State<F> {
             ChunkKind::Sealed => self.sealed.pop_front()?,
             ChunkKind::Open => self.open.take()?,
         };
-        let len = chunk.seal(self.durable);
+        let len = chunk.seal(self.durable, self.committed_seq);
         self.pending_len -= chunk.records_len();
         if matches!(kind, ChunkKind::Open) {
             assert_eq!(
