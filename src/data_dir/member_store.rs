@@ -19,14 +19,17 @@
 mod base_dirs;
 mod contents;
 mod damaged;
+mod kept;
 mod members;
 mod needed;
 mod own_snapshots;
+mod own_writes;
 mod reached;
 mod reading;
 mod replacing;
 mod restoring;
 mod stage;
+mod tails;
 #[cfg(test)]
 mod tests;
 mod texts;
@@ -62,6 +65,7 @@ use stage::Staged;
 use texts::KeptTexts;
 
 pub(super) use members::peek_members;
+pub use own_writes::{Comparison, OwnWrites};
 pub use reading::BACKUP_LINK;
 pub use replacing::Replacement;
 pub use restoring::FileStatus;
@@ -94,6 +98,10 @@ pub struct MemberStore<D: Disk> {
     /// The current generation's log, which is kept here while new entries go to the staged state's log. Nothing is
     /// written to it, and it becomes active again if the staged state is discarded.
     parked: RefCell<Option<Rc<Log<D>>>>,
+    /// What the staged snapshot has of the current generation's writes, once the replica has compared them.
+    comparison: Cell<Option<Comparison>>,
+    /// The end of the log when a leader last asked to truncate committed transactions, until its state is adopted.
+    refused_truncation: Cell<Option<Zxid>>,
     /// Generations that still have to be removed. Unless a removal fails, these are at most the previous generation and
     /// [`EMPTY_GENERATION`].
     stale: RefCell<Vec<u64>>,
@@ -133,6 +141,14 @@ pub enum MemberStoreError {
     #[error("cannot save the member list in {path}")]
     Members {
         /// The file.
+        path: PathBuf,
+        /// The error from the operating system.
+        source: io::Error,
+    },
+    /// Adopting the leader's state would destroy the last copy of committed writes.
+    #[error("the leader lacks committed writes, and {path} cannot be created to keep them")]
+    Keep {
+        /// The directory.
         path: PathBuf,
         /// The error from the operating system.
         source: io::Error,
@@ -195,6 +211,8 @@ where
             recording: Mutex::default(),
             staged: RefCell::default(),
             parked: RefCell::default(),
+            comparison: Cell::default(),
+            refused_truncation: Cell::default(),
             stale: RefCell::new(stale),
             removing: Mutex::default(),
             readers: Readers::default(),
@@ -240,6 +258,9 @@ where
             "a state must be completely staged before it is adopted"
         );
 
+        if adopt {
+            self.mark_if_needed().await?;
+        }
         let generation = if adopt { old_generation + 1 } else { old_generation };
         let record = EpochRecord { epochs, generation };
         let write = async {
@@ -417,10 +438,9 @@ async fn remove_leftovers<D: Disk>(disk: &D, current: &DataPaths) -> Vec<u64> {
     remaining
 }
 
-/// Removes a generation durably, or moves it aside if it has the writes of a standalone run. Succeeds if it does not
-/// exist.
+/// Removes a generation durably, or moves it aside if it is marked (`kept`). Succeeds if it does not exist.
 async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
-    damaged::keep_standalone_files(disk, paths).await?;
+    kept::move_if_marked(disk, paths).await?;
 
     // The snapshots and the log may share a directory.
     let mut dirs = vec![paths.snapshots(), paths.log()];

@@ -10,8 +10,8 @@
 //! Recovery runs on the log role's executor, because the files that it opens belong to that executor.
 //!
 //! Invariant: the result contains every transaction that was ever acknowledged. Only the generation named by the
-//! register is read. The exception is a member that *heals* (`damage`): its files are damaged, or it has run
-//! standalone (`standalone_run`), so it starts with an empty state and fetches the state from a leader.
+//! register is read. The exception is a member that *heals* (`damage`): its files are damaged or repaired, or it has
+//! run standalone (`standalone_run`), so it starts with an empty state and fetches the state from a leader.
 
 pub(crate) mod advice;
 pub mod continuity;
@@ -112,8 +112,15 @@ async fn mismatch_at_start<D: Disk>(disk: &D, config: &Config, checked: &DirChec
     {
         return Some(mismatch.clone());
     }
-    if standalone_run::has_own_writes(disk, config, paths, checked.identity_file.identity.as_ref()).await {
+    let known = checked.identity_file.identity.as_ref();
+    if standalone_run::has_own_writes(disk, config, paths, known).await {
         return Some(DirMismatch::RanStandalone);
+    }
+    let is_repaired_member =
+        config.membership.is_some() && known.is_some_and(|known| known.awaits_healing(paths.generation));
+    // Like a standalone server, an only voter has no better copy to wait for.
+    if checked.mismatch.is_none() && is_repaired_member && !damage::is_quorum_alone(disk, config, paths) {
+        return Some(DirMismatch::Repaired);
     }
     checked.mismatch.clone()
 }
@@ -123,7 +130,7 @@ fn is_healable(disk: &impl Disk, mismatch: &DirMismatch, paths: &DataPaths) -> b
     match mismatch {
         // If the directory is missing too, the likely cause is a disk that is not mounted.
         DirMismatch::LogGone => disk.is_dir(&paths.log()),
-        DirMismatch::RanStandalone => true,
+        DirMismatch::RanStandalone | DirMismatch::Repaired => true,
         _ => false,
     }
 }
@@ -236,11 +243,13 @@ async fn recover_with<H: Host>(
         if !heals {
             return Err(advice.refuse(&mismatch));
         }
-        let damage = if mismatch == DirMismatch::RanStandalone {
-            standalone_run::keep_files(&disk, &paths).await?;
-            damage::describe_standalone_run(&paths)
-        } else {
-            format!("{} has no log segment", paths.log().display())
+        let damage = match mismatch {
+            DirMismatch::RanStandalone => {
+                standalone_run::keep_files(&disk, &paths).await?;
+                damage::describe_standalone_run(&paths)
+            }
+            DirMismatch::Repaired => damage::REPAIRED.to_owned(),
+            _ => format!("{} has no log segment", paths.log().display()),
         };
         return start_empty::<H>(advice, identity_file, mode, &damage).await;
     }
@@ -285,14 +294,10 @@ async fn check_and_record<H: Host>(
         let known = identity_file.identity.clone().unwrap_or_default();
         standalone_run::record_start(disk, advice.paths, &known, tree.last_zxid()).await;
         prepare_standalone(advice, &known, store, tree).await?;
-        return record_identity(disk, advice, &mut identity_file, tree.last_zxid()).await;
-    }
-
-    if let Some(members) = copy::members_to_dial(disk, advice.config, tree) {
+    } else if let Some(members) = copy::members_to_dial(disk, advice.config, tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
     record_identity(disk, advice, &mut identity_file, tree.last_zxid()).await?;
-    // Only a member updates its identity while it runs.
     store.keep_identity(identity_file);
     Ok(())
 }
@@ -341,6 +346,7 @@ async fn record_identity<D: Disk>(
         member,
         log,
         reached: if records_end { last } else { Zxid::ZERO },
+        is_repaired: false,
         skip_to,
         other_dir: config.local.data_log_dir.clone(),
     };

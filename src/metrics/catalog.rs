@@ -133,6 +133,10 @@ pub const SERVER: &[Gauge] = &[
         "1 while this member's data is damaged and it waits for a leader's state, otherwise 0.",
     ),
     number(
+        "lost_histories",
+        "The `lost-N` directories, in which this member keeps committed writes that its ensemble has lost.",
+    ),
+    number(
         "longest_turn_ms",
         "The longest turn of any executor since the start or `srst`, in milliseconds.",
     ),

@@ -86,6 +86,8 @@ pub async fn recover<H: Host>(
     let survivor = Survivor::<H>::open(config, membership).await?;
     let me = membership.my_id;
     if let Some(recovered) = recorded_recovery(survivor.epochs()) {
+        // The earlier run may have been interrupted.
+        survivor.accept_repair().await?;
         return Ok(Some(Recovered {
             is_repeated: true,
             ..recovered
@@ -155,7 +157,8 @@ async fn check_others(
         .map(|(sid, answer)| (sid, Report::new(answer, own_data, position)))
         .collect();
 
-    if let Some(objection) = report::objection(membership.my_id, lists, &others) {
+    let own_vote = (!survivor.is_repaired).then_some(membership.my_id);
+    if let Some(objection) = report::objection(own_vote, lists, &others) {
         return Err(refused(&objection));
     }
     if let Some(objection) = report::unresponsive_objection(&others, assumed_lost) {

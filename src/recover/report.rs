@@ -133,8 +133,8 @@ pub(super) fn unresponsive_objection(others: &[(Sid, Report)], assumed_lost: &[u
     ))
 }
 
-/// Returns why member `me` must not be recovered, with the next step.
-pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -> Option<String> {
+/// Returns why this member must not be recovered, with the next step. `own_vote` is its id, unless it cannot vote.
+pub(super) fn objection(own_vote: Option<Sid>, lists: &Electorate, others: &[(Sid, Report)]) -> Option<String> {
     let members_with = |wanted: fn(&Report) -> bool| -> Vec<Sid> {
         others
             .iter()
@@ -160,7 +160,7 @@ pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -
     }
 
     let alive = members_with(|report| matches!(report, Report::NotAhead | Report::Ahead { .. }));
-    if !alive.is_empty() && lists.is_quorum(|sid| sid == me || alive.contains(&sid)) {
+    if !alive.is_empty() && lists.is_quorum(|sid| Some(sid) == own_vote || alive.contains(&sid)) {
         let ids: Vec<String> = alive.iter().map(|sid| sid.to_u64().to_string()).collect();
         return Some(format!(
             "a quorum is alive: this member forms one with the running members that have data ({}). Start this member",

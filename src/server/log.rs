@@ -137,6 +137,7 @@ where
     async fn sync_alone(&self, pacer: &mut Pacer) -> Result<(), SyncError> {
         let started = runtime::now();
         self.shared.polling.on_write(started);
+        self.note_commits();
         let batch = self.log.taken().since(self.log.synced().taken);
         let non_writes = self.requests.get().saturating_sub(self.log.taken().entries);
         let wait = self.wait.borrow_mut().choose(batch, non_writes, started);
@@ -150,6 +151,11 @@ where
             self.publish_room();
         }
         Ok(())
+    }
+
+    /// Passes the replica's commit point to the log, which stores it with its next batch.
+    fn note_commits(&self) {
+        self.log.log().set_committed(self.shared.commit_point.take().to_u64());
     }
 
     /// Reports a batch that the sync task has made durable.
@@ -197,6 +203,7 @@ where
             let taken = self.log.taken();
             let is_idle = taken == before;
             before = taken;
+            self.note_commits();
             if is_idle && let Err(error) = self.log.mark().await {
                 return self.stop_on_error(&error);
             }
@@ -247,7 +254,10 @@ where
                         let log = Rc::clone(&self.log);
                         runtime::spawn(async move { log.purge().await }).detach();
                     }
-                    ToLog::End => ended.notify(),
+                    ToLog::End => {
+                        self.note_commits();
+                        ended.notify();
+                    }
                     command => {
                         if let Err(error) = self.execute(command).await {
                             return self.stop_on_error(&error);

@@ -77,6 +77,12 @@ impl Gaps {
         self.recent.iter().any(|gap| gap.contains(seen)) || before_current.contains(seen)
     }
 
+    /// Returns whether a gap shows that the history has the transaction `zxid`, because its epoch has ended after it.
+    pub(crate) fn confirm(&self, zxid: Zxid) -> bool {
+        let ends_its_epoch = |gap: &Gap| gap.last.epoch() == zxid.epoch() && zxid <= gap.last;
+        self.recent.iter().any(ends_its_epoch)
+    }
+
     /// Records that the transaction `next` follows `last`.
     pub(crate) fn record(&mut self, last: Zxid, next: Zxid) {
         self.push(Gap { last, next });

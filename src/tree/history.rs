@@ -75,6 +75,12 @@ impl History {
         self.gaps.contain(seen, self.last_zxid, current)
     }
 
+    /// Returns whether the transaction `zxid` is known to have been applied.
+    pub(crate) fn has_applied(&self, zxid: Zxid) -> bool {
+        let is_in_last_epoch = zxid.epoch() == self.last_zxid.epoch() && zxid <= self.last_zxid;
+        is_in_last_epoch || self.gaps.confirm(zxid)
+    }
+
     #[cold]
     fn record_gap(&mut self, next: Zxid, sessions: &SessionTable) {
         if sessions.is_empty() {

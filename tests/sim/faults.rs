@@ -146,6 +146,8 @@ pub enum Remedy {
     },
     /// No disk is left, and every member is restored from the same backup.
     Restore,
+    /// `repair` runs on a stopped server, and its loss is accepted. Only a script does that, without a disaster.
+    Repair,
 }
 
 impl Remedy {

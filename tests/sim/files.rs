@@ -67,7 +67,8 @@ impl OnDisk {
 /// Returns whether a member has kept this file of a replaced state for the operator.
 pub fn is_set_aside(path: &Path) -> bool {
     let mut parts = path.iter().filter_map(|part| part.to_str());
-    parts.any(|part| part == "damaged" || part.starts_with("standalone-"))
+    let prefixes = ["standalone-", "lost-", "superseded-"];
+    parts.any(|part| part == "damaged" || part == "truncated" || prefixes.iter().any(|prefix| part.starts_with(prefix)))
 }
 
 /// Reads the files of one server repeatedly, and skips what it has already verified.

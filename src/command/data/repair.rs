@@ -8,7 +8,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use config::Config;
-use data_dir::recovery::repair::{self, DataLoss, RepairOutcome};
+use data_dir::host::OsHost;
+use data_dir::recovery::repair::{self, DataLoss, Repair, RepairOutcome};
 use output::outln;
 
 use super::offline;
@@ -21,6 +22,8 @@ use crate::options::defines::Defines;
 ///
 /// If the log is missing entirely, the command reports what is missing. After you confirm, the server can start from
 /// its newest snapshot. The server must be stopped.
+///
+/// A repaired member of an ensemble does not vote until it has fetched a leader's state, or `recover` has run on it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper repair /etc/zookeeper/zoo.cfg
@@ -39,22 +42,13 @@ pub struct Arguments {
     path: Option<PathBuf>,
 }
 
-/// Runs the repair. Exits with 0 if the server can start afterwards, and with 1 if it cannot be repaired.
+/// Runs the repair. Exits with 0 if the data can be used afterwards, and with 1 if it cannot be repaired.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let repair = async |config: &Config| {
-        let outcome = repair::repair(config, |loss| confirm_loss(arguments, loss)).await;
-        if config.membership.is_some() && matches!(outcome, Ok(RepairOutcome::Cut { .. })) {
-            tracing::warn!(
-                "this member now lacks writes that it may have acknowledged, and could erase them from its ensemble by winning \
-                 an election. Start it only while the others have a leader, unless their data is lost too"
-            );
-        }
-        outcome
-    };
+    let repair = async |config: &Config| repair::repair::<OsHost>(config, |loss| confirm_loss(arguments, loss)).await;
     offline::run(&arguments.defines, arguments.path.as_deref(), repair, print_outcome)
 }
 
-fn print_outcome(outcome: RepairOutcome) {
+fn print_outcome(Repair { outcome, abstains }: Repair) {
     match outcome {
         RepairOutcome::Cut { repaired, next } => {
             outln!("damage     {}", repaired.damage);
@@ -67,7 +61,14 @@ fn print_outcome(outcome: RepairOutcome) {
             }
         }
         RepairOutcome::Sound => outln!("intact     the log is not damaged, so nothing was changed"),
+        RepairOutcome::Accepted if abstains => outln!("accepted   the remaining data can be used"),
         RepairOutcome::Accepted => outln!("accepted   the server will start with the remaining data"),
+    }
+    if abstains {
+        outln!(
+            "next       start this member, which fetches the state once the others have elected a leader. If too few of \
+             them are intact, run `ringkeeper recover` on the member that is furthest ahead"
+        );
     }
 }
 

@@ -3,15 +3,13 @@
 //! Invariant: the damaged files are unchanged, and the register names them, until the new state is durable. A restart
 //! therefore finds the damage again, and `repair` can still use the files if no other member has the data.
 
-use std::io;
-
 use output::cause::with_cause;
 use probe::Probe;
 use process::error::RunError;
 use storage::{Disk, GenerationError, move_generation, prepare_generation};
 use tree::tree::Tree;
 
-use super::MemberStore;
+use super::{MemberStore, kept};
 use crate::recovery::data_paths::{DataPaths, EMPTY_GENERATION};
 use crate::recovery::generation::{RecoveryStats, StoreOptions};
 
@@ -50,7 +48,7 @@ where
     pub(super) async fn set_aside(&self, generation: u64) {
         let paths = self.paths().with_generation(generation);
         // Those files go to directories of their own, when the generation is removed.
-        if has_standalone_writes(&self.disk, &paths).await {
+        if kept::reason(&self.disk, &paths).await.is_some() {
             return;
         }
 
@@ -70,22 +68,4 @@ where
             Err(error) => tracing::warn!("cannot set the damaged files aside: {}", with_cause(&error)),
         }
     }
-}
-
-/// Moves the files of a replaced generation to its `standalone` directories, if recovery has created those. They stay
-/// there until the operator removes them. After a crash, the next start repeats the call.
-pub(super) async fn keep_standalone_files<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), GenerationError> {
-    if !has_standalone_writes(disk, paths).await {
-        return Ok(());
-    }
-    let [snapshots, log] = paths.standalone_files();
-    move_generation(disk, &paths.snapshots(), &snapshots).await?;
-    move_generation(disk, &paths.log(), &log).await
-}
-
-async fn has_standalone_writes<D: Disk>(disk: &D, paths: &DataPaths) -> bool {
-    let [snapshots, _] = paths.standalone_files();
-    // Any other error must not lead to a removal.
-    let metadata = disk.metadata_async(&snapshots).await;
-    !metadata.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }

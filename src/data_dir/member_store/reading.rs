@@ -33,7 +33,7 @@ const SNAPSHOT_SIZE_DIVISOR: u64 = 3;
 pub const BACKUP_LINK: LinkId = LinkId(u64::MAX);
 
 /// Bytes to read with one call to the disk, and before yielding to other tasks.
-const SLICE_BYTES: u64 = 256 << 10;
+pub(super) const SLICE_BYTES: u64 = 256 << 10;
 
 /// The result of `locate` if the zxid is no longer in the log, or if the log is unreadable there.
 const NOT_FOUND: LogLookup = LogLookup {

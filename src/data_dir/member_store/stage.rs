@@ -14,6 +14,7 @@ use output::cause::with_cause;
 use runtime::mutex::MutexGuard;
 use storage::{Disk, GenerationError, Log, LogOptions, OpenError, SnapshotError, SnapshotWriter, prepare_generation};
 
+use super::kept::LOST_HISTORIES_MAX;
 use super::{MemberStore, MemberStoreError, remove};
 use crate::recovery::data_paths::DataPaths;
 use crate::snapshot;
@@ -34,6 +35,10 @@ pub(super) enum StageError {
     /// Files of the previous generation are still there.
     #[error("cannot remove an older generation")]
     Stale,
+    #[error(
+        "this member already keeps {LOST_HISTORIES_MAX} states with lost writes: move its lost-N directories elsewhere"
+    )]
+    TooManyLost,
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]
@@ -71,6 +76,11 @@ where
         if !self.stale.borrow().is_empty() {
             return Err(StageError::Stale);
         }
+        let lost_histories = self.lost_histories().await;
+        if lost_histories.is_ok_and(|count| count >= LOST_HISTORIES_MAX) {
+            return Err(StageError::TooManyLost);
+        }
+
         let next = self.next_paths();
         prepare_generation(&self.disk, &next.snapshots()).await?;
         if next.log() != next.snapshots() {
@@ -164,6 +174,7 @@ where
     /// Discards the staged state, if any. New entries go to the current state's log again.
     pub(super) async fn drop_staged(&self, sync_guard: &MutexGuard<'_>) {
         let Some(staged) = self.staged.take() else { return };
+        self.comparison.take();
         if let Staged::Writing { writer, .. } = staged {
             writer.abandon().await;
         }

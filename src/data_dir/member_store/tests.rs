@@ -209,7 +209,11 @@ fn stage(store: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
         for piece in body.chunks(7) {
             store.add_state(piece).await;
         }
-        store.end_state(&metadata).await.unwrap()
+        let is_staged = store.end_state(&metadata).await.unwrap();
+        if is_staged {
+            store.set_comparison(store.own_writes().await.compare(tree));
+        }
+        is_staged
     })
 }
 

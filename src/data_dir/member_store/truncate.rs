@@ -2,8 +2,11 @@
 //!
 //! 1. Sync everything that was appended.
 //! 2. Check that the truncation is possible, and load the tree that will remain.
-//! 3. Durably remove the snapshots beyond the truncation point.
-//! 4. Truncate the log.
+//! 3. Save the transactions that will be removed (`tails`).
+//! 4. Durably remove the snapshots beyond the truncation point.
+//! 5. Truncate the log.
+//!
+//! A log is not truncated below its commit point. The member then fetches the leader's state, and keeps its own (`kept`).
 //!
 //! Invariant: nothing is changed until it is certain what will remain. Later snapshots are removed before the log is
 //! truncated, because they contain the removed transactions and would bring them back (ZOOKEEPER-1549).
@@ -19,7 +22,8 @@ use storage::snapshot::remove_durably;
 use storage::{Disk, DiskMap, LoadError, Log, PurgeError, ReadError, SnapshotError, SnapshotReader, TruncateError};
 use tree::tree::Tree;
 
-use super::{MemberStore, MemberStoreError, SnapshotEntry, YIELD_PAUSE};
+use super::own_writes::last_committed;
+use super::{MemberStore, MemberStoreError, SnapshotEntry, YIELD_PAUSE, tails};
 use crate::recovery::load;
 use crate::recovery::replay::{CatchUpError, catch_up};
 
@@ -38,6 +42,12 @@ pub(super) enum CannotTruncate {
     /// Another state is staged, and its log is the active one.
     #[error("another state is staged")]
     Staged,
+    /// The leader lacks committed transactions, or has not applied them yet.
+    #[error("its transactions up to {committed} were committed")]
+    Committed {
+        /// The last of them.
+        committed: Zxid,
+    },
     /// The log has no record with that zxid, or does not reach back that far.
     #[error("the log has no such record; the previous one is {floor:#x}")]
     NoSuchRecord {
@@ -102,6 +112,11 @@ where
             return Err(CannotTruncate::Staged);
         }
         let log = self.log.log();
+        let committed = last_committed(&log).await?;
+        if committed > last {
+            self.refused_truncation.set(Some(Zxid::from_u64(log.durable_seq())));
+            return Err(CannotTruncate::Committed { committed });
+        }
         let floor = log.locate_async(last.to_u64()).await?.at_or_below;
         if floor != last.to_u64() {
             return Err(CannotTruncate::NoSuchRecord { floor });
@@ -118,6 +133,9 @@ where
         self.record_reached(last, &recording)
             .await
             .map_err(CannotTruncate::Identity)?;
+        tails::save(&self.disk, &self.paths().truncated(), &log, last)
+            .await
+            .map_err(|error| CannotTruncate::Log(TruncateError::Sync(error)))?;
         // Cancel pending purges of the log. A purge assumes that a snapshot covers the purged segments, and that
         // snapshot may be one of those that are removed below.
         self.log.cancel_purges();

@@ -16,7 +16,7 @@ use codec::java_dir::{CURRENT_EPOCH, ImportedState, MemberEpochs, UnreadableData
 use config::{Config, Membership};
 use ids::{Epoch, Sid, Zxid};
 use process::error::RunError;
-use storage::{Disk, OsDisk, Register, RegisterError, SnapshotError, SnapshotWriter, Snapshots};
+use storage::{Disk, OsDisk, SnapshotError, SnapshotWriter, Snapshots};
 use tree::tree::{Tree, TreeOptions};
 use zab::origin::DataOrigin;
 use zab::outbox::Epochs;
@@ -25,12 +25,11 @@ use zab::restored::EPOCH_GAP;
 use super::epoch_clock;
 use super::owner::as_caller;
 use crate::recovery::data_paths::DataPaths;
-use crate::recovery::epochs::EpochRecord;
 use crate::recovery::generation::tree_options;
 use crate::recovery::identity::{Identity, IdentityFile};
 use crate::recovery::repair::first_unused_zxid;
 use crate::recovery::zookeeper_files::{ZooKeeperFiles, write_record};
-use crate::recovery::{copy, dir_check, lock};
+use crate::recovery::{copy, dir_check, epochs, lock};
 use crate::snapshot::{SnapshotBody, metadata};
 
 /// What is known about the history of a state that becomes a server's data.
@@ -151,7 +150,7 @@ fn unconfigured_member(config: &Config) -> Option<Sid> {
 
 /// Marks imported data as that of `member`, so that it cannot rejoin with the writes of a standalone run.
 async fn write_member(disk: &impl Disk, paths: &DataPaths, member: Sid, epochs: MemberEpochs) -> Result<(), RunError> {
-    write_epochs(disk, paths, imported_epochs(epochs)).await?;
+    epochs::write_first(disk, paths, imported_epochs(epochs)).await?;
     let mut identity_file = IdentityFile::open(disk, paths.identity()).await?;
     let identity = Identity {
         member: Some(member),
@@ -223,7 +222,7 @@ pub(super) async fn write_state(
         ..Identity::default()
     };
     if let Some(membership) = &config.membership {
-        write_epochs(disk, paths, member_epochs(membership, tree, history)).await?;
+        epochs::write_first(disk, paths, member_epochs(membership, tree, history)).await?;
     }
 
     let mut identity_file = IdentityFile::open(disk, paths.identity()).await?;
@@ -271,13 +270,6 @@ fn imported_epochs(epochs: MemberEpochs) -> Epochs {
         // ZooKeeper stores no ensemble id: the next leader provides it.
         origin: DataOrigin::Unknown,
     }
-}
-
-async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Result<(), RunError> {
-    let to_run_error = |error: RegisterError| RunError::DataDirectory(error.into());
-    let (register, _) = Register::open(disk, &paths.register()).await.map_err(to_run_error)?;
-    let record = EpochRecord { epochs, generation: 0 };
-    register.save(&record.encode()).await.map_err(to_run_error)
 }
 
 /// Returns a zxid above the epochs that the original ensemble may have reached by elections after `last`. Returns zero

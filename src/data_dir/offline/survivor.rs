@@ -1,7 +1,7 @@
 //! Opens the data of a stopped member for `ringkeeper recover`, and saves its new epochs.
 //!
-//! Invariant: only the epochs register is changed, with a single write. A crash leaves either the old epochs and
-//! ensemble id, or the new ones.
+//! Invariant: the epochs register is changed with a single write. A crash leaves either the old epochs and ensemble id,
+//! or the new ones. A repaired member may vote again only after that write.
 
 use config::{Config, Membership};
 use ids::Zxid;
@@ -18,7 +18,7 @@ use crate::member_store::MemberStore;
 use crate::recovery::advice::DirAdvice;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::dir_check::{self, DirCheck, DirMismatch};
-use crate::recovery::identity::IdentityFile;
+use crate::recovery::identity::{Identity, IdentityFile};
 use crate::recovery::{
     WriteMode, check_directories, copy, lock, open_unchanged, standalone_run, strategy, with_repair_advice,
 };
@@ -32,6 +32,8 @@ pub struct Survivor<H: Host> {
     pub nodes: usize,
     /// The member lists with which it would start.
     pub electorate: Electorate,
+    /// Whether it has been repaired, and so cannot vote.
+    pub is_repaired: bool,
     store: MemberStore<H::Disk>,
     _locks: Vec<DirLock>,
 }
@@ -66,10 +68,12 @@ impl<H: Host> Survivor<H> {
         }
         let (store, tree) = Self::load(&disk, advice, &identity_file).await?;
         let electorate = Self::load_electorate(&disk, config, membership, &store, &tree).await?;
+        let known = identity_file.identity.unwrap_or_default();
         Ok(Survivor {
             last: tree.last_zxid(),
             nodes: tree.node_count(),
             electorate,
+            is_repaired: known.awaits_healing(paths.generation),
             store,
             _locks: locks,
         })
@@ -132,7 +136,25 @@ impl<H: Host> Survivor<H> {
             let text = format!("{}; run the command again", with_cause(&error));
             return Err(RunError::DataDirectory(text.into()));
         }
-        Ok(())
+        self.accept_repair().await
+    }
+
+    /// Lets a repaired member vote with its remaining data. It must have the epochs of a recovered member.
+    ///
+    /// # Errors
+    /// The identity cannot be written.
+    pub async fn accept_repair(&self) -> Result<(), RunError> {
+        if !self.is_repaired {
+            return Ok(());
+        }
+        let disk = H::disk();
+        let mut identity_file = IdentityFile::open(&disk, self.store.paths().identity()).await?;
+        let identity = Identity {
+            reached: self.last,
+            is_repaired: false,
+            ..identity_file.identity.clone().unwrap_or_default()
+        };
+        identity_file.save(&disk, identity).await
     }
 }
 

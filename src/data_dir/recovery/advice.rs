@@ -72,6 +72,7 @@ impl DirAdvice<'_> {
                 self.move_data_aside()
             ),
             DirMismatch::RanStandalone => self.on_standalone_run(),
+            DirMismatch::Repaired => self.on_repaired(),
         }
     }
 
@@ -120,6 +121,17 @@ impl DirAdvice<'_> {
              the one whose data is to be kept, and start the others without data. To move this member's data aside: {}",
             self.config.local.data_dir.display(),
             self.move_data_aside()
+        )
+    }
+
+    fn on_repaired(self) -> String {
+        format!(
+            "the member with the data in {} has been repaired, and may lack writes that it has acknowledged. Start it \
+             with `ringkeeper server` while the other voters are a quorum, and it fetches their state. If they are too \
+             few, stop all members, run `ringkeeper recover` on the one that is furthest ahead, and start the others \
+             without data. To see what this one has: {}",
+            self.config.local.data_dir.display(),
+            self.command("recover --dry-run")
         )
     }
 

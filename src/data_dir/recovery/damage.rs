@@ -6,7 +6,7 @@ use rustix::io::Errno;
 use storage::{Disk, OpenError, SnapshotError};
 
 use super::continuity::MixedFiles;
-use super::data_paths::DataPaths;
+use super::data_paths::{DataPaths, KeptFor};
 use super::dir_check::ShortLog;
 use super::epochs;
 use crate::member_list;
@@ -34,9 +34,12 @@ pub fn describe_short_log(paths: &DataPaths, ShortLog { last, recorded }: ShortL
     )
 }
 
+/// Describes the data of a member that has been repaired.
+pub const REPAIRED: &str = "it has been repaired, and may lack writes that it has acknowledged";
+
 /// Describes the data of a member that has run standalone.
 pub fn describe_standalone_run(paths: &DataPaths) -> String {
-    let [kept, _] = paths.standalone_files();
+    let [kept, _] = paths.kept_files(KeptFor::StandaloneRun);
     format!(
         "it has run standalone, and its writes from that time are not the ensemble's. Its files will be kept in {}",
         kept.display()
@@ -62,6 +65,14 @@ fn describe_snapshots(error: &SnapshotError) -> Option<String> {
         SnapshotError::Damaged { .. } | SnapshotError::Refused { .. } => Some(error.to_string()),
         _ => None,
     }
+}
+
+/// Returns whether this is a member without which nothing can be committed, and that needs no other for that.
+pub fn is_quorum_alone(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
+    config.membership.as_ref().is_some_and(|membership| {
+        let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
+        members.verifier().is_quorum(|sid| sid == membership.my_id)
+    })
 }
 
 /// Returns whether other members have this server's data, and can elect a leader without it.

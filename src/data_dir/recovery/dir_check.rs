@@ -79,6 +79,8 @@ pub enum DirMismatch {
     SnapshotGone { recorded: Zxid },
     /// The log of a member may have writes from a standalone run.
     RanStandalone,
+    /// The log of a member has been repaired, and may lack writes that it has acknowledged.
+    Repaired,
 }
 
 impl DirMismatch {
@@ -188,9 +190,9 @@ impl<D: Disk> Search<'_, D> {
 
         // A member records the end of its log only once its epochs file exists. A recorded zxid therefore proves that
         // the file existed.
-        let had_epochs = self
-            .identity
-            .is_some_and(|identity| identity.member.is_some() && identity.reached > Zxid::ZERO);
+        let had_epochs = self.identity.is_some_and(|identity| {
+            identity.is_repaired || (identity.member.is_some() && identity.reached > Zxid::ZERO)
+        });
         if had_epochs && me.is_some() && !self.disk.exists(&self.paths.register()) {
             return Ok(Some(DirMismatch::EpochsGone));
         }

@@ -12,6 +12,7 @@
 use std::io;
 
 use ids::{Epoch, Zxid};
+use process::error::RunError;
 use storage::{Disk, Register, RegisterError};
 use zab::origin::{DataOrigin, EnsembleId};
 use zab::outbox::Epochs;
@@ -138,6 +139,14 @@ pub(crate) fn peek<D: Disk>(disk: &D, paths: &DataPaths) -> Option<Epochs> {
         return None;
     };
     EpochRecord::decode(&bytes).ok().map(|record| record.epochs)
+}
+
+/// Creates the register of a stopped server whose data is in generation 0.
+pub(crate) async fn write_first(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Result<(), RunError> {
+    let to_run_error = |error: RegisterError| RunError::DataDirectory(error.into());
+    let (register, _) = Register::open(disk, &paths.register()).await.map_err(to_run_error)?;
+    let record = EpochRecord { epochs, generation: 0 };
+    register.save(&record.encode()).await.map_err(to_run_error)
 }
 
 fn decode_origin(bytes: &[u8]) -> Result<DataOrigin, RecordError> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 0 format u8 = 1    1 has a log u8    2 member u64, or all ones    10 generation u64    18 salt u64
-//! 26 reached u64    34 skip to u64    42 the other directory, as text
+//! 26 reached u64, or all ones after a repair    34 skip to u64    42 the other directory, as text
 //! ```
 //!
 //! It is stored little-endian in a register. The `identity` file next to the data is authoritative. If the log has a
@@ -19,6 +19,8 @@ use storage::{Disk, Register, RegisterError};
 const FORMAT: u8 = 1;
 const PATH_OFFSET: usize = 42;
 const NO_MEMBER: u64 = u64::MAX;
+/// The value of `reached` for a repaired member. No log reaches it, so versions up to 0.5.0 heal such a member too.
+const REPAIRED: u64 = u64::MAX;
 
 /// Identifies the log that belongs to the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,9 +40,13 @@ pub struct Identity {
     /// accepted its loss.
     pub log: Option<LogId>,
     /// A zxid that was durable in `log`, or zero if none is recorded. A log that ends before this zxid has lost
-    /// transactions. A standalone server records the zxid when it starts. A member also records it while it runs, and
-    /// lowers it before a truncation. While there is no log, this is the zxid of the snapshot that holds the state.
+    /// transactions. A standalone server records the zxid when it starts and stops. A member also records it while it
+    /// runs, and lowers it before a truncation. While there is no log, this is the zxid of the snapshot that holds the
+    /// state.
     pub reached: Zxid,
+    /// Whether `log` is a member's, and has been repaired. It may then lack transactions that the member has
+    /// acknowledged, and `reached` is zero.
+    pub is_repaired: bool,
     /// The lowest zxid that the server may assign, or zero if there is no such limit. Lower zxids may belong to lost
     /// transactions, and must not be reused. On a member the field is set only by a restore, and takes effect if that
     /// member becomes the first leader.
@@ -65,6 +71,11 @@ impl Identity {
         if applies { self.reached } else { Zxid::ZERO }
     }
 
+    /// Returns whether the member must not vote with the log of `generation`, because it has been repaired.
+    pub fn awaits_healing(&self, generation: u64) -> bool {
+        self.is_repaired && self.log.is_some_and(|log| log.generation == generation)
+    }
+
     /// Returns the zxid that the log must reach, if a standalone server recorded it. Returns zero if a member recorded
     /// it: a member updates the record while it runs, so in a file copy of a member the record can be newer than the
     /// log although nothing is damaged.
@@ -80,13 +91,12 @@ impl Identity {
         let log = self.log.unwrap_or(LogId { generation: 0, salt: 0 });
         let mut bytes = vec![FORMAT, u8::from(self.log.is_some())];
         let member = self.member.map_or(NO_MEMBER, Sid::to_u64);
-        for number in [
-            member,
-            log.generation,
-            log.salt,
-            self.reached.to_u64(),
-            self.skip_to.to_u64(),
-        ] {
+        let reached = if self.is_repaired {
+            REPAIRED
+        } else {
+            self.reached.to_u64()
+        };
+        for number in [member, log.generation, log.salt, reached, self.skip_to.to_u64()] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
 
@@ -109,10 +119,17 @@ impl Identity {
         let numbers: &[[u8; 8]; 5] = numbers.try_into().ok()?;
         let [member, generation, salt, reached, skip_to] = numbers.map(u64::from_le_bytes);
 
+        let is_repaired = reached == REPAIRED;
+
         Some(Identity {
             member: (member != NO_MEMBER).then(|| Sid::new(member)),
             log: (*has_log != 0).then_some(LogId { generation, salt }),
-            reached: Zxid::from_u64(reached),
+            reached: if is_repaired {
+                Zxid::ZERO
+            } else {
+                Zxid::from_u64(reached)
+            },
+            is_repaired,
             skip_to: Zxid::from_u64(skip_to),
             other_dir: PathBuf::from(str::from_utf8(path).ok()?),
         })
@@ -238,6 +255,7 @@ mod tests {
                 salt: 0x0807_0605_0403_0201,
             }),
             reached: Zxid::from_u64(4),
+            is_repaired: false,
             skip_to: Zxid::from_u64(5),
             other_dir: path.into(),
         }
@@ -260,6 +278,18 @@ mod tests {
             Identity::decode(&Identity::default().encode()),
             Some(Identity::default())
         );
+    }
+
+    #[test]
+    fn a_repair_is_stored_as_a_zxid_that_no_log_reaches() {
+        let repaired = Identity {
+            reached: Zxid::ZERO,
+            is_repaired: true,
+            ..identity("")
+        };
+        let bytes = repaired.encode();
+        assert_eq!(bytes[26..34], [0xff; 8]);
+        assert_eq!(Identity::decode(&bytes), Some(repaired));
     }
 
     #[test]

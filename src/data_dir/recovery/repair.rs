@@ -10,24 +10,38 @@
 //! - A log is not repaired to fit another server's snapshot. Only the operator knows which of the two to keep.
 //! - A standalone server never reuses a zxid: it continues in an unused epoch. In an ensemble, the next leader starts a
 //!   new epoch anyway.
+//! - A member is marked as repaired before it loses anything. Like a damaged one, it then does not vote until it has
+//!   healed, or `recover` has run. This follows from whose data it is, even if the configuration lists no members.
 
 use std::fmt;
 
 use config::Config;
-use ids::{Epoch, Zxid};
+use ids::{Epoch, Sid, Zxid};
 use process::error::RunError;
-use storage::{Disk, LogPresence, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, inspect};
+use storage::{Disk, Log, LogOptions, LogPresence, OpenError, RepairError, Repaired, Snapshots, Strategy, inspect};
 use tree::tree::Tree;
+use zab::origin::DataOrigin;
+use zab::outbox::Epochs;
 
 use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch};
 use super::generation::{StoreOptions, refuse_mixed_files};
-use super::identity::{Identity, IdentityFile};
-use super::{load, lock};
+use super::identity::{Identity, IdentityFile, LogId};
+use super::{damage, epochs, load, lock};
+use crate::host::Host;
 
 /// An upper bound on the transactions that a server commits between two snapshots.
 const LOST_TXNS_MAX: u64 = 1 << 31;
+
+/// The result of a repair.
+#[derive(Debug)]
+pub struct Repair {
+    /// What it did.
+    pub outcome: RepairOutcome,
+    /// Whether the server is a member that does not vote until it has healed, or has been recovered.
+    pub abstains: bool,
+}
 
 /// What a repair did.
 #[derive(Debug)]
@@ -39,7 +53,7 @@ pub enum RepairOutcome {
         /// The next zxid, if some are skipped.
         next: Option<Zxid>,
     },
-    /// The loss was accepted, and the next start continues with the remaining data.
+    /// The loss was accepted, and the remaining data can be used.
     Accepted,
     /// The log is not damaged, or the data does not need one yet.
     Sound,
@@ -79,16 +93,20 @@ impl fmt::Display for DataLoss {
 ///
 /// # Errors
 /// If there is no data, no repair is possible, the operator declines, or the directories cannot be used.
-pub async fn repair(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) -> Result<RepairOutcome, RunError> {
-    let disk = OsDisk::new();
+pub async fn repair<H: Host>(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) -> Result<Repair, RunError> {
+    let disk = H::disk();
     let configured_paths = DataPaths::new(config);
 
     // Check before locking, because locking would create files.
-    if !configured_paths.base.exists() && !configured_paths.log_base.exists() {
+    if !disk.exists(&configured_paths.base) && !disk.exists(&configured_paths.log_base) {
         return Err(no_data(config));
     }
 
-    let _locks = lock(&configured_paths, config)?;
+    let _locks = if H::NEEDS_LOCKS {
+        lock(&configured_paths, config)?
+    } else {
+        Vec::new()
+    };
     let DirCheck {
         paths,
         mut identity_file,
@@ -100,7 +118,7 @@ pub async fn repair(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) ->
         advice: DirAdvice { config, paths: &paths },
     };
 
-    match &mismatch {
+    let outcome = match &mismatch {
         None if is_new => Err(no_data(config)),
         Some(DirMismatch::LogGone) => repair.accept_lost_log(&mut identity_file, confirm).await,
         Some(DirMismatch::DataGone { .. }) => repair.accept_lost_data(&mut identity_file, confirm).await,
@@ -114,13 +132,17 @@ pub async fn repair(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) ->
             Err(RunError::Recovery(text.into()))
         }
         Some(mismatch) => Err(repair.advice.refuse(mismatch)),
-    }
+    }?;
+
+    let known = identity_file.identity.unwrap_or_default();
+    let abstains = known.awaits_healing(paths.generation) && !damage::is_quorum_alone(&disk, config, &paths);
+    Ok(Repair { outcome, abstains })
 }
 
 /// Loads the newest snapshot of a file copy whose log ends before that snapshot. The caller holds the locks.
 ///
 /// Returns `None` if there is no log or no snapshot, or if the log ends before the zxid that the original server
-/// recorded at its last start. Every copy made after that start contains those transactions, so a log without them is
+/// recorded at its last start or stop. Every later copy contains those transactions, so a log without them is
 /// damaged, and not merely copied too early.
 ///
 /// # Errors
@@ -166,6 +188,14 @@ pub(super) async fn restart_log<D: Disk>(
     Ok(())
 }
 
+fn require_consent(loss: &DataLoss, confirm: impl FnOnce(&DataLoss) -> bool) -> Result<(), RunError> {
+    if confirm(loss) {
+        Ok(())
+    } else {
+        Err(RunError::Recovery("nothing was changed".into()))
+    }
+}
+
 fn no_data(config: &Config) -> RunError {
     let text = format!(
         "there is no data in {}: nothing was changed",
@@ -193,7 +223,32 @@ impl<D: Disk> DirRepair<'_, D> {
             .as_ref()
             .map_or(Zxid::ZERO, |identity| identity.reached);
         let loss = self.log_gone(snapshot_zxid, recorded.max(snapshot_zxid));
-        self.accept(identity_file, &loss, Some(snapshot_zxid), confirm).await
+        let outcome = self.accept(identity_file, &loss, Some(snapshot_zxid), confirm).await?;
+        // The mark of a repaired member belongs to a log, which must therefore exist.
+        if let Some(Identity {
+            log: Some(log),
+            is_repaired: true,
+            ..
+        }) = identity_file.identity
+        {
+            self.create_log(log, snapshot_zxid).await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Creates the empty log `id` after the snapshot at `snapshot_zxid`.
+    async fn create_log(&self, id: LogId, snapshot_zxid: Zxid) -> Result<(), RunError> {
+        let options = LogOptions {
+            salt: id.salt,
+            may_create_after_snapshot: true,
+            ..StoreOptions::new(self.advice.config, Strategy::default()).log_at(self.advice.paths)
+        };
+        let ignore_record = |_, _: &[u8]| Ok(());
+        let ignore_progress = |_done, _total| ();
+        let from = snapshot_zxid.to_u64();
+        let opened = Log::open(self.disk.clone(), options, from, ignore_record, ignore_progress).await;
+        opened.map_err(|error| RunError::Recovery(error.into()))?;
+        Ok(())
     }
 
     /// Asks the operator to accept that the server continues from its log alone, which must be complete.
@@ -209,7 +264,26 @@ impl<D: Disk> DirRepair<'_, D> {
             _ => return Err(RunError::DataDirectory(self.unrecoverable_message().into())),
         };
         let loss = self.data_gone(last);
-        self.accept(identity_file, &loss, None, confirm).await
+        let Some(membership) = self
+            .advice
+            .config
+            .membership
+            .as_ref()
+            .filter(|_| last.epoch() > Epoch::default())
+        else {
+            return self.accept(identity_file, &loss, None, confirm).await;
+        };
+
+        // The member has lost its promises. Without the epochs, the mark keeps it from starting, so that comes first.
+        require_consent(&loss, confirm)?;
+        self.mark_repaired(identity_file, membership.my_id, Zxid::ZERO).await?;
+        let known_epochs = Epochs {
+            accepted: last.epoch(),
+            current: last.epoch(),
+            origin: DataOrigin::Unknown,
+        };
+        epochs::write_first(self.disk, paths, known_epochs).await?;
+        Ok(RepairOutcome::Accepted)
     }
 
     /// Truncates the log at its damage, or asks the operator to accept a log that is intact but too short.
@@ -295,14 +369,12 @@ impl<D: Disk> DirRepair<'_, D> {
         lost_after: Option<Zxid>,
         confirm: impl FnOnce(&DataLoss) -> bool,
     ) -> Result<RepairOutcome, RunError> {
-        if !confirm(loss) {
-            return Err(RunError::Recovery("nothing was changed".into()));
-        }
+        require_consent(loss, confirm)?;
         self.accept_remaining_data(identity_file, lost_after).await?;
         Ok(RepairOutcome::Accepted)
     }
 
-    /// Updates the identity so that the next start accepts the remaining data as complete.
+    /// Updates the identity so that the next start accepts the remaining data as complete, or heals a member.
     ///
     /// If `lost_after` is set, later transactions are lost, and a standalone server continues with unused zxids.
     async fn accept_remaining_data(
@@ -315,6 +387,10 @@ impl<D: Disk> DirRepair<'_, D> {
             Some(last) if self.is_standalone() => first_unused_zxid(last.max(known.reached)),
             _ => Zxid::ZERO,
         };
+        if let Some(member) = self.voting_owner(identity_file) {
+            return self.mark_repaired(identity_file, member, skip_to).await;
+        }
+
         let log = dir_check::log_id(self.disk, self.advice.paths).await?;
         // Without a log, the snapshot is the whole state, and the next start must find it. A member records a zxid only
         // once its epochs file exists.
@@ -326,6 +402,40 @@ impl<D: Disk> DirRepair<'_, D> {
         let identity = Identity {
             log,
             reached,
+            skip_to: skip_to.max(known.skip_to),
+            ..known
+        };
+        identity_file.save(self.disk, identity).await
+    }
+
+    /// Returns the member whose data this is, if it may have acknowledged writes to a leader.
+    fn voting_owner(&self, identity_file: &IdentityFile<D>) -> Option<Sid> {
+        let member = match &identity_file.identity {
+            Some(identity) => identity.member?,
+            None => self.advice.config.membership.as_ref()?.my_id,
+        };
+        let epochs = epochs::peek(self.disk, self.advice.paths)?;
+        (!epochs.are_blank()).then_some(member)
+    }
+
+    /// Records that the log of `member` has been repaired. If that log is lost, the identity names a new one.
+    async fn mark_repaired(
+        &self,
+        identity_file: &mut IdentityFile<D>,
+        member: Sid,
+        skip_to: Zxid,
+    ) -> Result<(), RunError> {
+        let known = identity_file.identity.clone().unwrap_or_default();
+        let found = dir_check::log_id(self.disk, self.advice.paths).await?;
+        let log = found.unwrap_or_else(|| LogId {
+            generation: self.advice.paths.generation,
+            salt: random::bits(),
+        });
+        let identity = Identity {
+            member: Some(member),
+            log: Some(log),
+            reached: Zxid::ZERO,
+            is_repaired: true,
             skip_to: skip_to.max(known.skip_to),
             ..known
         };

@@ -16,35 +16,31 @@ use process::error::{RunError, directory_error};
 use storage::Disk;
 use zab::origin::EnsembleId;
 
-use super::data_paths::DataPaths;
+use super::data_paths::{DataPaths, KeptFor};
 use super::identity::Identity;
-use super::{dir_check, epochs};
-use crate::member_list;
-use crate::member_store::peek_members;
+use super::{damage, dir_check, epochs};
 
 /// Records that the log ends at `last`, if this standalone start is the first after a run as a member. Call this before
 /// the identity is updated.
 pub async fn record_start(disk: &impl Disk, paths: &DataPaths, known: &Identity, last: Zxid) {
-    // A member must not vote with a log that has lost its end either.
-    let is_log_complete = last >= known.reached_as_member(paths.generation);
     let leaves_ensemble = disk.exists(&paths.register()) && !has_left(paths, known);
-    if !leaves_ensemble || !is_log_complete {
+    if !leaves_ensemble {
         return;
     }
+    // A member must not vote with a log that has lost its end either, even if an earlier run began there.
+    let is_log_complete = last >= known.reached_as_member(paths.generation) && !known.awaits_healing(paths.generation);
+    let text = if is_log_complete { as_text(last) } else { String::new() };
 
     // A server must also start on a full disk. Without the file, the member fetches the state when it returns.
     let path = paths.left_ensemble();
-    if let Err(error) = disk.write_text(&path, &as_text(last)).await {
+    if let Err(error) = disk.write_text(&path, &text).await {
         tracing::debug!(path = %path.display(), "cannot record the end of the log: {error}");
     }
 }
 
 /// Returns whether this is a member whose log may have writes from a standalone run, which could replace the ensemble's.
 pub async fn has_own_writes(disk: &impl Disk, config: &Config, paths: &DataPaths, known: Option<&Identity>) -> bool {
-    let Some(membership) = &config.membership else {
-        return false;
-    };
-    if !known.is_some_and(|known| has_left(paths, known)) {
+    if config.membership.is_none() || !known.is_some_and(|known| has_left(paths, known)) {
         return false;
     }
     let Some(epochs) = epochs::peek(disk, paths) else {
@@ -57,8 +53,7 @@ pub async fn has_own_writes(disk: &impl Disk, config: &Config, paths: &DataPaths
     // The operator has chosen this log with `recover`.
     let is_survivor = epochs.seed().is_some_and(EnsembleId::is_recovered);
     // No other member can have committed a write meanwhile.
-    let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
-    let is_quorum_alone = members.verifier().is_quorum(|sid| sid == membership.my_id);
+    let is_quorum_alone = damage::is_quorum_alone(disk, config, paths);
 
     shares_history && !is_survivor && !is_quorum_alone && !is_log_unchanged(disk, paths).await
 }
@@ -69,7 +64,7 @@ pub async fn has_own_writes(disk: &impl Disk, config: &Config, paths: &DataPaths
 /// If a directory cannot be created.
 pub async fn keep_files(disk: &impl Disk, paths: &DataPaths) -> Result<(), RunError> {
     Probe::MemberReturnsFromStandalone.reach();
-    for dir in paths.standalone_files() {
+    for dir in paths.kept_files(KeptFor::StandaloneRun) {
         let created = disk.create_dir(&dir).await;
         created.map_err(|error| directory_error(format!("create {}", dir.display()), error))?;
     }

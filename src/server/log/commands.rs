@@ -13,7 +13,7 @@ use storage::{Disk, Wait};
 use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
 
-use super::{LogTasks, NO_SPACE_PAUSE};
+use super::{LogTasks, NO_SPACE_PAUSE, file_watch};
 use crate::mailbox::messages::{FromLog, ToLog};
 
 impl<D: Disk> LogTasks<D>
@@ -38,8 +38,10 @@ where
             ToLog::EndState { metadata } => {
                 self.sync_and_report().await?;
                 let is_ready = store.change_files(store.end_state(&metadata)).await?;
-                self.report(FromLog::StateReady { is_ready });
+                let replaced = if is_ready { Some(store.own_writes().await) } else { None };
+                self.report(FromLog::StateReady { replaced });
             }
+            ToLog::Compared(comparison) => store.set_comparison(comparison),
             ToLog::Reload => {
                 self.sync_and_report().await?;
                 let reload = store.change_files(store.reload());
@@ -74,7 +76,12 @@ where
         let snapshot_dir = self.store.change_files(self.store.save(epochs, adopt)).await?;
         if snapshot_dir.is_some() {
             let store = Rc::clone(&self.store);
-            runtime::spawn(async move { store.remove_stale().await }).detach();
+            let shared = Arc::clone(&self.shared);
+            let clean_up = async move {
+                store.remove_stale().await;
+                file_watch::count_lost_histories(&store, &shared).await;
+            };
+            runtime::spawn(clean_up).detach();
         }
         self.report(FromLog::Saved { snapshot_dir });
         Ok(())
@@ -125,6 +132,7 @@ where
     /// Syncs and reports all appended entries, so that no later report refers to a log that has been replaced.
     async fn sync_and_report(&self) -> Result<(), MemberStoreError> {
         let started = runtime::now();
+        self.note_commits();
         self.log.sync().await?;
         self.report_synced(runtime::since(started), Wait::Async);
         Ok(())

@@ -42,6 +42,7 @@ pub async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
     let is_snapshot_requested = Rc::new(Cell::new(false));
     let mut interval = SEARCH_INTERVAL;
     loop {
+        count_lost_histories(&store, &shared).await;
         for _ in 0..SEARCHES_PER_REFRESH {
             sleep(interval).await;
             // A snapshot that is finished during the search may not have been seen.
@@ -58,6 +59,13 @@ pub async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
             interval = replacement.map_or(SEARCH_INTERVAL, |_| WAITING_SEARCH_INTERVAL);
         }
         store.refresh_texts().await;
+    }
+}
+
+/// Publishes how many states with lost writes are on the disk. The operator may remove one at any time.
+pub(super) async fn count_lost_histories<D: Disk>(store: &MemberStore<D>, shared: &Shared) {
+    if let Ok(count) = store.lost_histories().await {
+        shared.observations.set_lost_histories(count as u64);
     }
 }
 

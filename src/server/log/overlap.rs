@@ -143,6 +143,7 @@ impl<D: Disk> Writer<'_, D> {
 
     /// Starts the write of the pending entries.
     fn start_batch(&mut self) {
+        self.tasks.note_commits();
         let taken = self.tasks.log.taken();
         let start = Start {
             at: runtime::now(),

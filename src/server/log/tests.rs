@@ -215,7 +215,7 @@ fn new_segments_are_created_in_the_adopted_generation() {
         let epochs = first_epoch();
         log.commands.post(ToLog::Save { epochs, adopt: true });
         let reports = log.until(|report| matches!(report, FromLog::Saved { .. })).await;
-        let is_ready = |report: &FromLog| matches!(report, FromLog::StateReady { is_ready: true });
+        let is_ready = |report: &FromLog| matches!(report, FromLog::StateReady { replaced: Some(_) });
         assert!(reports.iter().any(is_ready), "{reports:?}");
         assert!(
             matches!(reports.last(), Some(FromLog::Saved { snapshot_dir: Some(_) })),

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use data_dir::member_store::{Comparison, OwnWrites};
 use data_dir::server_log::OverlapTotals;
 use futures_channel::oneshot;
 use ids::{SessionId, Xid, Zxid};
@@ -427,6 +428,8 @@ pub enum ToLog {
         /// The metadata for [`SnapshotWriter::finish`](storage::SnapshotWriter::finish).
         metadata: Vec<u8>,
     },
+    /// What the staged snapshot has of the writes in `StateReady`. It decides whether the replaced files are kept.
+    Compared(Comparison),
     /// Discard any staged generation, and load the tree from disk. Answered with `Reloaded`.
     Reload,
     /// The current generation is damaged. Keep its files when it is replaced.
@@ -509,8 +512,8 @@ pub enum FromLog {
     },
     /// The result of `EndState`.
     StateReady {
-        /// Whether the staged snapshot is durable. If writing it failed, nothing is staged any more.
-        is_ready: bool,
+        /// The writes that the staged snapshot would replace. `None` if writing it failed, and nothing is staged.
+        replaced: Option<OwnWrites>,
     },
     /// The result of `Reload`.
     Reloaded {

@@ -1,10 +1,11 @@
 //! Checks that no member logs a mistake of another member, and that it logs damage or a failure of its disk only after
-//! such a fault.
+//! such a fault. It reports lost writes only in a run that can lose some.
 //!
 //! The ensemble recovers from many of its own mistakes so quickly that no other check would notice them.
 
 use super::Facts;
 use super::volumes::Volumes;
+use crate::faults::{Crash, Fault};
 use crate::network::{NodeId, contains};
 use crate::schedule::Micros;
 
@@ -36,6 +37,9 @@ const FULL_QUORUM: &str = "the members with disk space are no quorum";
 /// Parts of the errors that report a failed operation of the disk.
 const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rejected"];
 
+/// A part of the error with which a member keeps a state aside, and which goes with an alert.
+const LOST_WRITES: &str = "the ensemble has lost committed writes";
+
 /// Checks an error that `node` has logged.
 ///
 /// # Errors
@@ -55,7 +59,10 @@ pub fn check(node: NodeId, text: &str, volumes: &Volumes, facts: Facts<'_>) -> R
     let is_unexplained_failure = mentions(&DISK_FAILURES) && !may_disk_fail;
     let lacks_cause = is_unexplained_damage || is_unexplained_failure;
 
-    if mentions(&MISTAKES) || (lacks_cause && !rules.is_scripted) {
+    let is_wipe = |fault: &Fault| matches!(fault, Fault::Crash { how: Crash::Wiped, .. });
+    let is_false_alert = text.contains(LOST_WRITES) && !rules.commits_unsynced && !rules.plan.has(is_wipe);
+
+    if mentions(&MISTAKES) || is_false_alert || (lacks_cause && !rules.is_scripted) {
         return Err(format!("alarms: n{node} logs {text}"));
     }
     Ok(())
@@ -85,12 +92,12 @@ mod tests {
     fn the_product_has_every_message() {
         let mut sources = String::new();
         read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src"), &mut sources);
-        for part in MISTAKES
-            .iter()
-            .chain(&DAMAGE)
-            .chain(&DISK_FAILURES)
-            .chain(&[HEALED, FAILED_SNAPSHOT, FULL_QUORUM])
-        {
+        for part in MISTAKES.iter().chain(&DAMAGE).chain(&DISK_FAILURES).chain(&[
+            HEALED,
+            FAILED_SNAPSHOT,
+            FULL_QUORUM,
+            LOST_WRITES,
+        ]) {
             assert!(sources.contains(part), "{part}");
         }
     }

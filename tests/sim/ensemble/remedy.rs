@@ -1,6 +1,7 @@
-//! What the operator does after a disaster: `recover` on the survivor, or `restore` on every member.
+//! What the operator does after a disaster: `recover` on the survivor, or `restore` on every member. A script
+//! can also run `repair`.
 //!
-//! Both run the production code on the member's machine. The commands' prompts and the backup's files are left out.
+//! All run the production code on the member's machine. The commands' prompts and the backup's files are left out.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,6 +12,7 @@ use config::Config;
 use data_dir::host::Host as _;
 use data_dir::offline::import;
 use data_dir::recovery::data_paths::DataPaths;
+use data_dir::recovery::repair::{DataLoss, repair};
 use output::cause::with_cause;
 use process::error::RunError;
 use recover::{Decision, recover};
@@ -71,6 +73,13 @@ pub async fn apply(remedy: Remedy, config: Config, backup: Backup) -> String {
     let result = match remedy {
         Remedy::Recover { .. } => recover_survivor(&config).await,
         Remedy::Restore => restore(&config, &backup).await,
+        Remedy::Repair => {
+            let accept = |_: &DataLoss| true;
+            repair::<SimHost>(&config, accept)
+                .await
+                .expect("exits: the repair succeeds");
+            return format!("{remedy:?} is done");
+        }
     };
     let last_kept = result.unwrap_or_else(|error| panic!("exits: {remedy:?} failed: {}", with_cause(&error)));
     machine::report(Report::Check(CheckEvent::Rewound(last_kept.to_u64())));

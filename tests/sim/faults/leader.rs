@@ -23,7 +23,7 @@ const DOWN_MAX: Micros = 700 * MILLI;
 /// The time after the former leader's return within which a fault may hit the truncation of its log.
 const TRUNCATION_TIME: Micros = SECOND;
 /// A power failure hits a truncation within this many disk operations.
-const TRUNCATION_OPERATIONS: usize = 24;
+const TRUNCATION_OPERATIONS: usize = 40;
 /// The duration of a stall that outlasts the shortest sessions, but not `syncLimit`.
 const STALL: RandomDuration = RandomDuration {
     min: 400 * MILLI,

@@ -32,7 +32,7 @@ pub(super) mod batch {
     /// The number of bytes between the end of the previous batch and this one.
     pub const GAP: usize = 60;
     pub const HEADER_LEN: usize = 64;
-    /// The value of the flags in the batch after which the log continues in the next segment.
+    /// The flag of the batch after which the log continues in the next segment.
     pub const CLOSES_SEGMENT: u32 = 1;
 }
 

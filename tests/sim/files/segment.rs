@@ -89,7 +89,7 @@ impl<'a> Segment<'a> {
         let Some(position) = self.batches().last() else {
             return false;
         };
-        self.is_whole(&position) && u32_at(self.bytes, position.start + batch::FLAGS) == batch::CLOSES_SEGMENT
+        self.is_whole(&position) && u32_at(self.bytes, position.start + batch::FLAGS) & batch::CLOSES_SEGMENT != 0
     }
 
     /// Returns the offset of the batch with the transaction at `end`, if this segment has it.

@@ -3,7 +3,7 @@
 use storage::MemDisk;
 
 use super::{Checker, Context, Node, NodeId, World};
-use crate::faults::Fault;
+use crate::faults::{Fault, Remedy};
 use crate::schedule::Micros;
 
 impl<N: Node> World<N> {
@@ -50,6 +50,16 @@ impl<N: Node> World<N> {
     /// Calls `change` with a machine's files.
     pub fn with_files<T>(&mut self, node: NodeId, change: impl FnOnce(&MemDisk) -> T) -> T {
         self.machines[node].change_files(change)
+    }
+
+    /// Replaces all files of a machine whose process is not running.
+    pub fn replace_files(&mut self, node: NodeId, files: MemDisk) {
+        self.machines[node].replace_disk(files);
+    }
+
+    /// Lets the operator run a command at the next boot of a machine, instead of its server.
+    pub fn plan_remedy(&mut self, node: NodeId, remedy: Remedy) {
+        self.machines[node].remedy = Some(remedy);
     }
 
     /// Returns the configuration that nodes get at their next boot.

@@ -1,6 +1,8 @@
 //! `ringkeeper recover` after a lost majority: its refusals, the documented steps, and members that return.
 
+mod kept_writes;
 mod lost_writes;
+mod repaired;
 mod standalone_runs;
 
 use std::fs;

@@ -127,13 +127,18 @@ fn truncation_cancels_a_purge_that_relied_on_a_removed_snapshot() {
 /// loaded that snapshot with the truncated transaction.
 #[test]
 fn a_repeated_truncation_makes_the_removals_of_the_failed_one_durable() {
-    let disk = new_disk();
-    let (store, _) = open(&disk);
-    append_synced(&store, in_epoch_1(1..=3));
-    write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=3)));
-
-    disk.fail(Call::SyncDir, 0, 1, io::ErrorKind::Other);
-    assert!(truncate(&store, zxid(1, 2)).is_none());
+    let fail_truncation = |skip| {
+        let disk = new_disk();
+        let (store, _) = open(&disk);
+        append_synced(&store, in_epoch_1(1..=3));
+        write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=3)));
+        disk.fail(Call::SyncDir, skip, 1, io::ErrorKind::Other);
+        truncate(&store, zxid(1, 2)).is_none().then_some((disk, store))
+    };
+    // The first syncs are those of the saved tail, without which a truncation still succeeds.
+    let (disk, store) = (0..10)
+        .find_map(fail_truncation)
+        .expect("one sync is that of the removal");
     assert!(disk.bytes(&snapshot_path(zxid(1, 3))).is_none(), "it is removed");
     assert!(truncate(&store, zxid(1, 2)).is_some());
 

@@ -461,7 +461,6 @@ fn damage_and_repair(server: &Server) {
     ringkeeper(&["repair", "--accept-loss"], Some(&server.config_path())).expect_success("repair");
 }
 
-/// Repaired members skip no epochs.
 #[test]
 fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
     let mut ensemble = start(3, settings());
@@ -474,11 +473,13 @@ fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write(
     for index in 0..3 {
         ensemble.terminate(index);
     }
-    for index in 0..3 {
-        damage_and_repair(ensemble.member(index));
+    damage_and_repair(ensemble.member(0));
+    recover(&ensemble, 0, &["--yes"]).expect_success("recover");
+    for index in [1, 2] {
+        ensemble.wipe(index);
     }
     for index in 0..3 {
-        ensemble.spawn(index);
+        spawn_until_looking(&mut ensemble, index);
     }
     ensemble.wait_for_agreement();
     for (index, pair) in pairs.iter().enumerate() {
