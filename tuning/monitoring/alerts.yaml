@@ -72,6 +72,15 @@ groups:
           summary: 'Writes wait on {{ $labels.instance }}, but none has been committed for minutes.'
           runbook: docs/operating/alerts.md#ringkeeperwritesstalled
 
+      - alert: RingkeeperWritesLost
+        expr: lost_histories{job=~".*ringkeeper.*"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.job }} has lost committed writes, and {{ $labels.instance }} keeps a copy of them.'
+          runbook: docs/operating/alerts.md#ringkeeperwriteslost
+
   - name: ringkeeper-members
     rules:
       - alert: RingkeeperMemberDown

@@ -535,6 +535,22 @@ tests:
               runbook: docs/operating/alerts.md#ringkeeperdamagefound
       - { alertname: RingkeeperDamageFound, eval_time: 62m, exp_alerts: [] }
 
+  - name: lost writes, from the first scrape until their directory is deleted
+    interval: 1m
+    input_series:
+      - { series: 'lost_histories{job="ringkeeper-a", instance="a1"}', values: _ 1+0x120 0+0x10 }
+      - { series: 'lost_histories{job="ringkeeper-a", instance="a2"}', values: 0+0x130 }
+    alert_rule_test:
+      - { alertname: RingkeeperWritesLost, eval_time: 1m, exp_alerts: [] }
+      - alertname: RingkeeperWritesLost
+        eval_time: 120m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: ringkeeper-a, instance: a1 }
+            exp_annotations:
+              summary: ringkeeper-a has lost committed writes, and a1 keeps a copy of them.
+              runbook: docs/operating/alerts.md#ringkeeperwriteslost
+      - { alertname: RingkeeperWritesLost, eval_time: 123m, exp_alerts: [] }
+
   - name: a member keeps waiting, but not one that heals
     interval: 1m
     input_series:
