@@ -9,6 +9,7 @@
 mod aliases;
 pub mod channels;
 pub mod client_limits;
+pub mod commit_point;
 pub mod compaction;
 mod connection_counts;
 mod counters;
@@ -60,6 +61,8 @@ pub struct Shared {
     pub replica_progress: ReplicaProgress,
     /// How far followers may be ahead of this leader.
     pub durable_report: DurableReport,
+    /// How far this member knows its log to be committed.
+    pub commit_point: commit_point::CommitPoint,
     /// The scrubber's metrics, requests and findings.
     pub scrubbing: Scrubbing,
     /// The state of draining and rebalancing.
@@ -86,6 +89,7 @@ impl Shared {
             connections: ConnectionCounts::new(frontend_count),
             counters: Counters::default(),
             observations: Observations::default(),
+            commit_point: commit_point::CommitPoint::default(),
             replica_progress: ReplicaProgress::default(),
             durable_report: DurableReport::default(),
             scrubbing: Scrubbing::default(),

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 #[derive(Debug, Default)]
 pub struct Observations {
     is_damaged: AtomicBool,
+    lost_histories: AtomicU64,
     replica_ticks: AtomicU64,
     has_proxy: AtomicBool,
     has_left_ensemble: AtomicBool,
@@ -22,6 +23,16 @@ impl Observations {
     /// Publishes that this member has been found damaged, or has healed.
     pub fn set_damaged(&self, is_damaged: bool) {
         self.is_damaged.store(is_damaged, Ordering::Relaxed);
+    }
+
+    /// Returns how many states this member keeps aside because they have committed writes that its ensemble has lost.
+    pub fn lost_histories(&self) -> u64 {
+        self.lost_histories.load(Ordering::Relaxed)
+    }
+
+    /// Publishes how many such states are on the disk.
+    pub fn set_lost_histories(&self, count: u64) {
+        self.lost_histories.store(count, Ordering::Relaxed);
     }
 
     /// Returns how many times the replica has run its timers. When the count stops rising, the frontends know

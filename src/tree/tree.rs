@@ -130,6 +130,12 @@ impl Tree {
         self.history.has_lost(seen, current)
     }
 
+    /// Returns whether the transaction `zxid` is known to be part of this tree's history. For an earlier epoch, neither
+    /// this nor [`has_lost`](Tree::has_lost) may be known.
+    pub fn has_applied(&self, zxid: Zxid) -> bool {
+        self.history.has_applied(zxid)
+    }
+
     /// Returns the tree digest, or 0 if digests are disabled.
     pub fn digest(&self) -> u64 {
         self.store.digest()

@@ -19,6 +19,9 @@
 //! <both bases>/history-empty        the empty state of a member that waits to replace a damaged one
 //! <both bases>/damaged              the files of the last damaged state that was replaced
 //! <both bases>/standalone-<n>       the files of generation n, which has the writes of a standalone run
+//! <both bases>/lost-<n>             the files of generation n, which has committed writes that a leader lacked
+//! <both bases>/superseded-<n>       the last generation of which it is unknown whether a leader had all its writes
+//! <base>/truncated                  the transactions that the last truncations have removed
 //! ```
 
 use std::os::unix::fs::MetadataExt as _;
@@ -32,6 +35,35 @@ pub const EMPTY_GENERATION: u64 = u64::MAX;
 
 /// The name of the file that stores the committed member list.
 pub(crate) const COMMITTED_MEMBERS: &str = "committed-members";
+
+/// Why the files of a replaced generation are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeptFor {
+    /// It has the writes of a standalone run.
+    StandaloneRun,
+    /// It has committed writes that the leader lacked.
+    LostWrites,
+    /// It is unknown whether the leader had all of its writes.
+    Doubt,
+}
+
+impl KeptFor {
+    /// All reasons. If several apply, the first decides where the files are kept.
+    pub(crate) const ALL: [KeptFor; 3] = [KeptFor::StandaloneRun, KeptFor::LostWrites, KeptFor::Doubt];
+
+    /// Returns the generation that a directory with this name keeps for this reason, if any.
+    pub(crate) fn generation_in(self, name: &str) -> Option<u64> {
+        name.strip_prefix(self.prefix())?.parse().ok()
+    }
+
+    fn prefix(self) -> &'static str {
+        match self {
+            KeptFor::StandaloneRun => "standalone-",
+            KeptFor::LostWrites => "lost-",
+            KeptFor::Doubt => "superseded-",
+        }
+    }
+}
 
 /// The paths of one generation. They are under ZooKeeper's `version-2`, in a subdirectory that ZooKeeper ignores.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,11 +143,16 @@ impl DataPaths {
         [self.base.join("damaged"), self.log_base.join("damaged")]
     }
 
-    /// Returns the directories that keep the files of this generation if it has the writes of a standalone run: first
-    /// the one for snapshots, then the one for the log.
-    pub fn standalone_files(&self) -> [PathBuf; 2] {
-        let name = format!("standalone-{}", self.generation);
+    /// Returns the directories that keep the files of this generation for `reason`: first the one for snapshots, then
+    /// the one for the log.
+    pub fn kept_files(&self, reason: KeptFor) -> [PathBuf; 2] {
+        let name = format!("{}{}", reason.prefix(), self.generation);
         [self.base.join(&name), self.log_base.join(&name)]
+    }
+
+    /// Returns the directory with the transactions that truncations have removed.
+    pub fn truncated(&self) -> PathBuf {
+        self.base.join("truncated")
     }
 
     /// Returns the file that records where the log ended when a member's data began to run standalone.

@@ -371,6 +371,7 @@ impl<'a> Reporter<'a> {
         gauge(out, "connections_not_read", sum(query, |part| part.not_read));
         gauge(out, "draining", i64::from(shared.shedding.is_draining()));
         gauge(out, "self_heal_waiting", i64::from(shared.observations.is_damaged()));
+        gauge(out, "lost_histories", shared.observations.lost_histories());
         gauge(out, "longest_turn_ms", query.metrics.longest_turn_ms() as i64);
         gauge(out, "log_messages_dropped", logging::dropped());
         gauge(out, "connection_drop_probability", decimal_text(drop_probability));

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::members::read_config;
+use data_dir::member_store::OwnWrites;
 use data_dir::snapshot::config_in_tree;
 use ids::{Millis, Zxid};
 use metrics::Metrics;
@@ -39,7 +40,7 @@ use tree::tree::Tree;
 use zab::election_conns::ElectionConnManager;
 use zab::leader::{LearnerHandler, ProgressSource};
 use zab::message::LinkId;
-use zab::outbox::{Action, CloseReason, Epochs, Outbox, ZabEvent};
+use zab::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
 use zab::peer::Peer;
 
 use super::clients::Clients;
@@ -79,7 +80,11 @@ impl ZabHandler<'_> {
     /// Executes the queued actions.
     pub fn run_actions(&mut self) {
         while let Some(action) = self.member.next_action() {
+            let may_commit = matches!(action, Action::Deliver { .. } | Action::SetServing(_));
             self.run_action(action);
+            if may_commit {
+                self.publish_commit_point();
+            }
         }
     }
 
@@ -137,7 +142,7 @@ impl ZabHandler<'_> {
                 let progress = self.zab.sending.on_read(link, entries, &mut self.member.connections);
                 self.on_progress(progress);
             }
-            FromLog::StateReady { is_ready } => self.end_receiving(is_ready),
+            FromLog::StateReady { replaced } => self.end_receiving(replaced.as_ref()),
             FromLog::Reloaded { tree } => self.on_reloaded(*tree),
             FromLog::Room | FromLog::Failed => {}
         }
@@ -315,6 +320,14 @@ impl ZabHandler<'_> {
         }
     }
 
+    /// Publishes the commit point for the log. Between terms, the peer also delivers what no quorum may have.
+    fn publish_commit_point(&self) {
+        if let ServingState::Leading { .. } | ServingState::Learning { .. } = self.member.serving_state() {
+            let committed = self.member.peer().history().committed();
+            self.zab.shared.commit_point.publish(committed);
+        }
+    }
+
     /// Saves the epochs, and makes the received snapshot the current generation.
     fn adopt_snapshot(&mut self, epochs: Epochs) {
         // The snapshot may contain a later member list. The committed list must be durable first, so that after a
@@ -483,18 +496,19 @@ impl ZabHandler<'_> {
     }
 
     /// Called when the log has stored the leader's snapshot, or has failed to.
-    fn end_receiving(&mut self, is_stored: bool) {
+    fn end_receiving(&mut self, replaced: Option<&OwnWrites>) {
         let Some(snapshot) = self.zab.receiving.take() else {
             return;
         };
-        let unstored_bytes = if is_stored { 0 } else { snapshot.body_len() };
+        let unstored_bytes = if replaced.is_some() { 0 } else { snapshot.body_len() };
         self.db.snapshots().space.incoming_bytes.set(unstored_bytes);
 
         let tree = snapshot.end(&mut self.member.connections);
         let mut last = None;
         if let Some(tree) = tree
-            && is_stored
+            && let Some(replaced) = replaced
         {
+            self.db.post_after_snapshot(ToLog::Compared(replaced.compare(&tree)));
             last = Some(tree.last_zxid());
             tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), "received the leader's snapshot");
             self.replace_tree(tree);

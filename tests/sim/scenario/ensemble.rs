@@ -24,7 +24,7 @@ use sim::ensemble::deployment::Deployment;
 use sim::ensemble::operator::Operator;
 use sim::ensemble::server::STOPPED;
 use sim::ensemble::{CLIENT_PORT, Process, Setup, line, log_capture};
-use sim::faults::{Crash, CrashPoint, Fault, FaultPlan};
+use sim::faults::{Crash, CrashPoint, Fault, FaultPlan, Remedy};
 use sim::network::{NetworkQuality, NodeId, set_of};
 use sim::schedule::{MILLI, Micros, SECOND};
 use sim::world::{World, WorldConfig};
@@ -185,6 +185,18 @@ impl SimEnsemble {
 
         let status = &mut self.run.borrow_mut().observer.servers[node];
         status.exit.take().expect("it has exited")
+    }
+
+    /// Runs an operator's command on the data of a stopped server.
+    pub fn run_command(&mut self, node: NodeId, command: Remedy) {
+        self.run.borrow_mut().world.plan_remedy(node, command);
+        self.spawn(&[node]);
+        assert_eq!(self.wait_for_exit(node), format!("{command:?} is done"));
+    }
+
+    /// Replaces all files of a stopped server.
+    pub fn replace_files(&self, node: NodeId, files: MemDisk) {
+        self.run.borrow_mut().world.replace_files(node, files);
     }
 
     /// Adds a line to the configuration, for the servers that start from now on.

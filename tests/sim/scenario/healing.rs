@@ -11,14 +11,15 @@ use sim::network::NodeId;
 use sim::schedule::SECOND;
 
 /// Overwrites the block of a stopped member's log that has the creation of `/kept`.
-fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
+pub fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
     let (segment, offset) = ensemble.find_in_log(node, "/kept").expect("the member has logged it");
     let block_start = offset - offset % BLOCK;
     let erase_block = |bytes: &mut Vec<u8>| bytes[block_start..][..BLOCK].fill(0);
     ensemble.damage(node, |disk| disk.corrupt(&segment, erase_block));
 }
 
-fn delete_log(ensemble: &SimEnsemble, node: NodeId) {
+/// Deletes all segments of a stopped member.
+pub fn delete_log(ensemble: &SimEnsemble, node: NodeId) {
     ensemble.damage(node, |disk| assert!(!Damage::DeletedLog.apply(disk).is_empty()));
 }
 
@@ -34,17 +35,18 @@ fn stopped_with_one_behind(seed: Seed, lines: &[&str]) -> SimEnsemble {
     ensemble
 }
 
-fn assert_all_have_znode(ensemble: &SimEnsemble) {
+/// Asserts that every member serves `/kept`.
+pub fn assert_all_have_znode(ensemble: &SimEnsemble) {
     for node in ensemble.all() {
         assert!(ensemble.session(node).exists("/kept", NO_WATCH).is_ok());
     }
 }
 
 /// Regression: the damaged member's lost data looked like an empty log, and the member voted with that log.
-fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)) {
+pub fn forms_no_quorum_with_a_member_that_is_behind(damage: impl Fn(&mut SimEnsemble, NodeId)) {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = stopped_with_one_behind(seed, &["readonlymode.enabled=true"]);
-        damage(&ensemble, 0);
+        damage(&mut ensemble, 0);
         for start in 1..=2 {
             ensemble.spawn(&[0, 2]);
             ensemble.run_for(INIT_LIMIT);
@@ -68,12 +70,12 @@ fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)
 
 #[test]
 fn a_member_with_a_damaged_block_forms_no_quorum_with_one_that_is_behind() {
-    forms_no_quorum_with_a_member_that_is_behind(damage_log);
+    forms_no_quorum_with_a_member_that_is_behind(|ensemble, node| damage_log(ensemble, node));
 }
 
 #[test]
 fn a_member_without_segments_forms_no_quorum_with_one_that_is_behind() {
-    forms_no_quorum_with_a_member_that_is_behind(delete_log);
+    forms_no_quorum_with_a_member_that_is_behind(|ensemble, node| delete_log(ensemble, node));
 }
 
 /// The member without data may have been wiped after it acknowledged a write. The only intact member may therefore lack
