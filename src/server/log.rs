@@ -139,6 +139,7 @@ where
     async fn sync_alone(&self, pacer: &mut Pacer) -> Result<(), SyncError> {
         let started = runtime::now();
         self.shared.polling.on_write(started);
+        self.note_commits();
         let batch = self.log.taken().since(self.log.synced().taken);
         let non_writes = self.requests.get().saturating_sub(self.log.taken().entries);
         let wait = self.wait.borrow_mut().choose(batch, non_writes, started);
@@ -152,6 +153,11 @@ where
             self.publish_room();
         }
         Ok(())
+    }
+
+    /// Passes the replica's commit point to the log, which stores it with its next batch.
+    fn note_commits(&self) {
+        self.log.log().set_committed(self.shared.commit_point.take().to_u64());
     }
 
     /// Reports a batch that the sync task has made durable.
@@ -203,6 +209,7 @@ where
             let taken = self.log.taken();
             let is_idle = taken == before;
             before = taken;
+            self.note_commits();
             if is_idle && let Err(error) = self.log.mark().await {
                 return self.stop_on_error(&error);
             }
@@ -254,7 +261,10 @@ where
                         runtime::spawn(async move { log.purge().await }).detach();
                     }
                     ToLog::RequireSync => self.log.require_sync(),
-                    ToLog::End => ended.notify(),
+                    ToLog::End => {
+                        self.note_commits();
+                        ended.notify();
+                    }
                     command => {
                         if let Err(error) = self.execute(command).await {
                             return self.stop_on_error(&error);

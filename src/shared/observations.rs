@@ -9,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 #[derive(Debug, Default)]
 pub struct Observations {
     is_damaged: AtomicBool,
+    lost_histories: AtomicU64,
     replica_ticks: AtomicU64,
     has_proxy: AtomicBool,
     has_left_ensemble: AtomicBool,
@@ -34,6 +35,16 @@ impl Observations {
     /// Publishes the text for [`wait`](Observations::wait).
     pub fn set_wait(&self, wait: Option<String>) {
         *self.wait.lock().unwrap_or_else(PoisonError::into_inner) = wait;
+    }
+
+    /// Returns how many states this member keeps aside because they have committed writes that its ensemble has lost.
+    pub fn lost_histories(&self) -> u64 {
+        self.lost_histories.load(Ordering::Relaxed)
+    }
+
+    /// Publishes how many such states are on the disk.
+    pub fn set_lost_histories(&self, count: u64) {
+        self.lost_histories.store(count, Ordering::Relaxed);
     }
 
     /// Returns how many times the replica has run its timers. When the count stops rising, the frontends know

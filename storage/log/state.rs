@@ -36,6 +36,8 @@ pub(crate) struct State<F: DiskFile> {
     pub(super) unsynced: Option<Unsynced<F>>,
     /// Whether the next flush must be a sync.
     pub(super) is_sync_required: bool,
+    /// The highest seq that the caller has reported as committed since the log was opened, or 0.
+    pub(super) committed_seq: u64,
     /// Whether the last durable batch holds records, so that no later batch proves them durable yet. Without that
     /// proof, recovery would treat damage to the batch as a torn write. `Log::mark` writes the proof.
     pub(super) needs_proof: bool,
@@ -116,6 +118,7 @@ impl<F: DiskFile> State<F> {
             durable_seq: active.cursor.last_seq,
             unsynced: None,
             is_sync_required: false,
+            committed_seq: 0,
             active,
             next: None,
             next_format: last.format.min(format_max),
@@ -242,6 +245,7 @@ impl<F: DiskFile> State<F> {
         };
         self.activate(next.file, header);
         self.durable_seq = end.last_seq;
+        self.committed_seq = self.committed_seq.min(end.last_seq);
         self.truncations += 1;
         dropped_segments
     }
@@ -402,7 +406,7 @@ impl<F: DiskFile> State<F> {
             ChunkKind::Open => self.open.take()?,
         };
         let stable = self.unsynced.as_ref().map_or(self.durable, |unsynced| unsynced.start);
-        let len = chunk.seal(stable);
+        let len = chunk.seal(stable, self.committed_seq);
         self.pending_len -= chunk.records_len();
         if matches!(kind, ChunkKind::Open) {
             assert_eq!(
