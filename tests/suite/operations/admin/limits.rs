@@ -36,9 +36,11 @@ fn start_patient(settings: Settings) -> (Server, SocketAddr) {
 
 /// Opens a connection, and sends `bytes`.
 fn open_with(address: SocketAddr, bytes: &[u8]) -> TcpStream {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(FRAME_LIMIT)).unwrap();
-    stream.write_all(bytes).unwrap();
+    let mut stream = TcpStream::connect(address).expect("the port is open");
+    stream
+        .set_read_timeout(Some(FRAME_LIMIT))
+        .expect("the timeout is valid");
+    stream.write_all(bytes).expect("the connection is open");
     stream
 }
 
@@ -110,8 +112,11 @@ fn a_restore_refuses_junk_before_the_rest_has_arrived() {
 
 /// Returns the names of a server's snapshots.
 fn snapshots(server: &Server) -> BTreeSet<OsString> {
-    let entries = fs::read_dir(server.data_dir_from_here().join("version-2/ringkeeper/snapshots")).unwrap();
-    entries.map(|entry| entry.unwrap().file_name()).collect()
+    let entries = fs::read_dir(server.data_dir_from_here().join("version-2/ringkeeper/snapshots"))
+        .expect("the directory is readable");
+    entries
+        .map(|entry| entry.expect("the directory is readable").file_name())
+        .collect()
 }
 
 /// Regression: an upload filled the disk, and the server removed its retained snapshots to make room.

@@ -31,7 +31,7 @@ fn start_with_key() -> (Server, SocketAddr) {
 /// Empties the file with the server's key, so that commands run as they do on another host.
 pub fn hide_key(server: &Server) {
     wait_for_key(server);
-    fs::write(key_file(server), "").unwrap();
+    fs::write(key_file(server), "").expect("the key is writable");
 }
 
 fn wait_for_key(server: &Server) {
@@ -125,8 +125,8 @@ fn a_program_that_relays_the_port_receives_no_proof() {
 
 /// Relays connections to `target`. Returns the relay's address, and the lines that its callers send.
 fn start_relay(target: SocketAddr) -> (SocketAddr, Receiver<String>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("a port is free");
     let (sender, lines) = mpsc::channel();
     thread::spawn(move || {
         for caller in listener.incoming().flatten() {

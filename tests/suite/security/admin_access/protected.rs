@@ -29,8 +29,8 @@ fn text_for(auth: &str, admin: SocketAddr, path: &str) -> String {
 fn bob_with_vault(server: &Server) -> Session {
     let mut bob = Session::open(server.address());
     let auth = Writer::new().int(0).string("digest").string("bob:pw");
-    bob.call(opcode::AUTH, &auth.done()).unwrap();
-    bob.create("/app", b"", PERSISTENT).unwrap();
+    bob.call(opcode::AUTH, &auth.done()).expect("the password is accepted");
+    bob.create("/app", b"", PERSISTENT).expect("the znode is new");
     create_private(&mut bob, "/app/vault", PERSISTENT);
     bob
 }
@@ -40,7 +40,7 @@ fn create_private(session: &mut Session, path: &str, mode: i32) {
     let acl_entries = 1;
     let create = Writer::new().string(path).buffer(Some(b"")).int(acl_entries);
     let create = create.int(ALL_PERMISSIONS).string("auth").string("").int(mode);
-    session.call(opcode::CREATE, &create.done()).unwrap();
+    session.call(opcode::CREATE, &create.done()).expect("the znode is new");
 }
 
 #[test]
