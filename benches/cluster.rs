@@ -196,7 +196,7 @@ fn main() -> ExitCode {
     // nextest passes the name of an experiment, and one of them is also called `proxy`.
     let is_test = env::args().any(|argument| argument == "--nocapture");
     let result = match (command.as_deref(), operand) {
-        (Some("server" | "proxy" | "backup" | "transfer-leader"), _) if !is_test => return ringkeeper::command::run(),
+        (Some("server" | "proxy" | "backup" | "transfer-leader"), _) if !is_test => return ringkeeper::run(),
         (Some(counts::STEPS), Some(operation)) => {
             counts::steps(&operation, count());
             Ok(())

@@ -8,7 +8,6 @@
 //! Invariant: for any input, decoding returns a record or a `DecodeError`. It never panics, and its allocations are
 //! proportional to the bytes actually received.
 
-mod aliases;
 pub mod buffer;
 pub mod conn;
 pub mod dns;

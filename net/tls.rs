@@ -382,7 +382,3 @@ pub(crate) fn record_len(received: &[u8]) -> Option<usize> {
     let len = header.len() + usize::from(u16::from_be_bytes([*high, *low]));
     (len <= received.len()).then_some(len)
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::Decrypted as Opened;

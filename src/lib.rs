@@ -1,8 +1,7 @@
 //! Ringkeeper, a coordination server that is compatible with ZooKeeper.
 //!
-//! This crate runs the command line ([`command`]), and re-exports the crates that do the work. ARCHITECTURE.md shows
-//! how they depend on each other. A program that needs only a client should depend on `ringkeeper-client` and
-//! `ringkeeper-recipe`: see docs/applications/rust.md.
+//! This crate re-exports what other programs may use: see "The Rust API" in COMPATIBILITY.md. A program that needs only
+//! a client should depend on `ringkeeper-client` and `ringkeeper-recipe`: see docs/applications/rust.md.
 //!
 //! It has almost no code of its own, because every commit recompiles it, at the highest level of optimization.
 //!
@@ -28,25 +27,31 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod aliases;
 mod sys;
 
-#[doc(hidden)]
-pub use aliases::{
-    answer, backup, balance, cause, cli, client, config, dates, load, random, recipe, runtime, sasl, server, tls,
-};
+use std::process::ExitCode;
 
-/// The `ringkeeper` command line.
-pub mod command {
-    use std::process::ExitCode;
+pub use client::{self, balance};
+pub use recipe;
 
-    pub use ::command::{definition, exit, fuzz_template, job, signals};
+/// Reads a server's configuration.
+pub mod config {
+    pub use ::config::load;
+}
 
-    /// Parses the command line, runs the subcommand, and returns the exit code.
-    pub fn run() -> ExitCode {
-        ::process::memory::set_release(crate::sys::release_memory);
-        ::process::memory::set_collect(crate::sys::collect_memory);
-        let commit = Some(env!("RINGKEEPER_COMMIT")).filter(|commit| !commit.is_empty());
-        ::command::run(commit)
+/// The server.
+pub mod server {
+    /// Runs a server in this process.
+    pub mod start {
+        pub use ::server::start::run;
     }
+}
+
+/// Runs the command line, for the executable and the benchmarks.
+#[doc(hidden)]
+pub fn run() -> ExitCode {
+    process::memory::set_release(sys::release_memory);
+    process::memory::set_collect(sys::collect_memory);
+    let commit = Some(env!("RINGKEEPER_COMMIT")).filter(|commit| !commit.is_empty());
+    command::run(commit)
 }

@@ -477,7 +477,3 @@ impl ScrubTarget {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{FreeSpace as Free, OpenMode as Open};

@@ -94,10 +94,6 @@ pub async fn reader<D: Disk>(disk: &D, dir: &Path, from_seq: u64) -> Result<reco
     Ok(recover::find(disk, &options, from_seq).await?)
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{LogPresence as LogLook, LogSummary as LogSign, inspect as look};
-
 #[cfg(test)]
 mod tests {
     use futures_lite::future::block_on;

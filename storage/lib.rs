@@ -22,7 +22,6 @@
 //! Payloads are opaque: this crate knows nothing about proposals or znodes. `DESIGN.md` describes the file formats and
 //! crash cases.
 
-mod aliases;
 pub mod disk;
 pub mod error;
 pub mod generation;
@@ -60,10 +59,6 @@ pub use recover::{LogReader, LogScan, Recovered, TornTail};
 pub use register::Register;
 pub use repair::{Repaired, repair};
 pub use snapshot::{LoadError, Loaded, SnapshotReader, SnapshotWriter, Snapshots};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{LogPresence as LogLook, LogScan as Exam, LogSummary as LogSign, TornTail as Cut, inspect as look};
 
 #[cfg(test)]
 support::prepare_before_tests!();

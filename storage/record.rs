@@ -390,7 +390,3 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 
 #[cfg(test)]
 mod tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::SegmentId as Home;

@@ -486,7 +486,3 @@ fn torn_tail(dir: &Path, end: &End) -> Option<TornTail> {
         len: torn_end - end.cursor.offset,
     })
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{LogScan as Exam, TornTail as Cut};

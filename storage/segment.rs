@@ -491,7 +491,3 @@ fn fuzz_walk(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::HeaderStatus as Found;

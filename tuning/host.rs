@@ -264,9 +264,3 @@ impl HostFacts {
 #[cfg(test)]
 #[path = "host/tests.rs"]
 mod tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    DirectoryProblem as DirectoryFault, FindingSubject as Subject, HostRequirements as Needs, evaluate as judge,
-};

@@ -132,7 +132,3 @@ pub fn evaluate(setup: &Setup, machine: &Machine, plan: &Plan, accept_queue: u32
 #[cfg(test)]
 #[path = "knobs/tests.rs"]
 mod tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{KnobProblem as Fault, KnobStatus as Verdict, ProbeMetric as Figure, evaluate as judge};

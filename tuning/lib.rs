@@ -32,7 +32,3 @@ pub use driver::{Driver, preferred_drivers};
 pub use layout::{Group, Layout, LayoutParseError};
 pub use placement::{Executor, Neighbors, Pin, Plan, PlanError, PlanOptions, Role, plan, serving_cores_max};
 pub use topology::{Cpu, Machine};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::PlanOptions as Wishes;

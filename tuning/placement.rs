@@ -501,7 +501,3 @@ fn describe_idling(executor: &Executor) -> String {
 #[cfg(test)]
 #[path = "placement/tests.rs"]
 mod tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::PlanOptions as Wishes;

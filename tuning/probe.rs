@@ -310,10 +310,6 @@ pub fn clock() -> Duration {
     last.duration_since(started_at) / CLOCK_READINGS
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{Percentiles as Times, stall_time as standstill};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -234,10 +234,6 @@ fn disk_rule(disk: &Disk) -> Option<String> {
     ))
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::ProfileFile as File;
-
 #[cfg(test)]
 mod tests {
     use super::*;

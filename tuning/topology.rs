@@ -234,10 +234,6 @@ fn parse_quota(text: &str) -> Option<usize> {
     Some((quota_us / period_us).max(1))
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{CpuFiles as CpuFacts, TopologyFiles as Facts};
-
 #[cfg(test)]
 mod tests {
     use super::*;

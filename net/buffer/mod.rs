@@ -14,7 +14,3 @@ pub use pool::{BLOCK_BYTES, Pool};
 pub use receive::{Frame, ReceiveBuffer};
 pub use reply::{ReplyBuffer, ReplyFrame, ReplyTooLarge, SHARED_MIN_BYTES};
 pub use request_copier::RequestCopier;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::RequestCopier as Kept;

@@ -29,7 +29,6 @@
 
 pub mod admin_client;
 pub mod admin_request;
-mod aliases;
 pub mod browse;
 mod catalog;
 mod continuity;

@@ -10,7 +10,6 @@
 //!
 //! `top` and `close-session` reach every member through `member_survey`, which sends the requests in `control`.
 
-mod aliases;
 pub mod control;
 mod copier;
 pub mod failure;
@@ -30,7 +29,3 @@ pub mod table;
 pub mod walk;
 mod watch_flag;
 pub mod words;
-
-// The name of the module in earlier releases.
-#[doc(hidden)]
-pub use operations as commands;

@@ -13,7 +13,6 @@
 // The hidden modules are the implementation. `core` is the protocol, as a pure state machine, and `handle` turns it
 // into futures. A driver supplies I/O and time: `sockets` in production, and the simulator in tests.
 
-mod aliases;
 pub mod balance;
 mod chroot;
 mod config;

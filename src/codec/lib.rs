@@ -6,7 +6,6 @@
 //! Invariant: the input comes from clients, logs or other servers, so invalid bytes give a `DecodeError` and never a
 //! panic. Encoding cannot fail.
 
-mod aliases;
 pub mod election;
 pub mod java_dir;
 pub mod java_file;

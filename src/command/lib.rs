@@ -18,8 +18,6 @@
 //!
 //! Results go to stdout. Logs and error messages go to stderr.
 
-#[doc(hidden)]
-pub mod aliases;
 mod data;
 mod diagnostics;
 mod ensemble;

@@ -17,7 +17,6 @@ use std::path::PathBuf;
 mod access;
 mod added;
 mod admin;
-mod aliases;
 mod audit;
 mod auth;
 pub mod auto_limits;

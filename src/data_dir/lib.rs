@@ -3,7 +3,6 @@
 //! [`recovery`] builds a tree from them at startup. The server's log role then writes through [`server_log`] and
 //! [`member_store`]. The commands in [`offline`] work on the data of a stopped server.
 
-mod aliases;
 pub mod host;
 pub mod member_list;
 pub mod member_store;

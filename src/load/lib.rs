@@ -13,7 +13,6 @@
 //! Invariant: latency is measured from the time at which an operation was scheduled to start. A stalled server
 //! therefore cannot hide the requests that it delayed (coordinated omission).
 
-mod aliases;
 pub mod chart;
 pub mod count;
 pub mod fault;

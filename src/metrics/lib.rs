@@ -19,7 +19,6 @@
 //! Each frontend has its own `Metrics` and updates it without a lock. [`Metrics::merge`] combines them when they are
 //! read. Gauges are not stored here: they are read from the server's state when `mntr` runs.
 
-mod aliases;
 pub mod catalog;
 mod elapsed;
 pub mod families;

@@ -1,7 +1,6 @@
 //! A server as a process of the operating system: it handles signals, reports to the service manager, returns memory,
 //! and ends with an [`error`] that explains why it could not run.
 
-mod aliases;
 pub mod dump;
 pub mod error;
 pub mod memory;

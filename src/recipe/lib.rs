@@ -16,7 +16,6 @@
 // which a process takes part in a recipe.
 
 mod acl;
-mod aliases;
 mod background;
 pub mod barrier;
 pub mod cache;

@@ -12,7 +12,6 @@
 //!
 //! A simulator can replace the machine behind this crate: see [`environment`].
 
-mod aliases;
 pub mod blocking;
 pub mod clock;
 pub mod environment;
@@ -40,8 +39,6 @@ mod thread;
 mod time;
 pub mod work;
 
-#[doc(hidden)]
-pub use aliases::{builder, make, run};
 pub use clock::{now, since, uptime_at, wall_clock};
 pub use executor::{Executor, RuntimeError, run_with_files, run_with_sockets};
 pub use keep_awake::keep_glommio_awake;

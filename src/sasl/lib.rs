@@ -5,7 +5,6 @@
 //! - `gssapi` implements both sides of the Kerberos exchange, and `sys` binds the system's GSSAPI library.
 //! - `packet` frames the SASL tokens that members exchange.
 
-mod aliases;
 pub mod digest_md5;
 pub mod gssapi;
 pub mod login_file;

@@ -1,6 +1,5 @@
 //! Authentication of clients, the TLS certificates in use with their revocation checks, and the audit log.
 
-mod aliases;
 pub mod audit;
 pub mod auth;
 pub mod certificates;

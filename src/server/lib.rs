@@ -14,7 +14,6 @@
 //! [`start`] creates the threads, and [`executor`] runs the roles and their tasks on them. No role depends on either.
 //! [`monitor`] lets the simulator observe this code.
 
-mod aliases;
 pub mod executor;
 pub mod frontend;
 pub mod link;

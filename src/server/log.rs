@@ -292,10 +292,3 @@ where
 
 #[cfg(test)]
 mod tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ThisExecutor;
-#[doc(hidden)]
-pub use self::ThisExecutor as Glommio;

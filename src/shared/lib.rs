@@ -6,7 +6,6 @@
 //!
 //! An ordinary request costs only relaxed loads here.
 
-mod aliases;
 pub mod channels;
 pub mod client_limits;
 pub mod commit_point;

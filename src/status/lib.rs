@@ -1,6 +1,5 @@
 //! A server's status: what its roles report, and the text of the four-letter commands.
 
-mod aliases;
 pub mod collector;
 pub mod command;
 pub mod host;

@@ -194,7 +194,3 @@ impl Effects {
         self.digest_mismatch = Some(DigestMismatch { expected, actual });
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NodeChange as Change;

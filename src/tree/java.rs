@@ -166,10 +166,6 @@ fn is_parsable_usage(data: Option<&[u8]>) -> bool {
     data.is_some_and(|data| QuotaText::parse(data).is_some())
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::crashes_java as stops_java;
-
 #[cfg(test)]
 mod tests {
     use super::*;

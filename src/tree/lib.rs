@@ -71,7 +71,6 @@ extern crate std;
 
 // Types that describe requests and transactions.
 pub mod acl;
-mod aliases;
 mod built_in;
 pub mod code;
 mod options;

@@ -237,7 +237,3 @@ impl TreeLoader {
         Tree::from_snapshot(self.store, self.sessions, history)
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::SnapshotSource as Source;

@@ -108,7 +108,3 @@ impl ReaperSweep {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::ReaperSweep as Sweep;

@@ -221,10 +221,6 @@ fn check_addresses(config: &EnsembleConfig) -> Result<(), ChangeError> {
     Ok(())
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::MembershipChange as Change;
-
 #[cfg(test)]
 mod tests {
     use alloc::string::String;

@@ -547,7 +547,3 @@ fn doubled(first_ms: i64, times: u32) -> i64 {
 
 #[cfg(test)]
 mod tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ElectionConnAction as SwitchboardAction, ElectionConnManager as Switchboard};

@@ -536,7 +536,3 @@ impl Learner {
         self.failure.get_or_insert(LearnerExit::new(reason))
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{LearnerExit as Failure, LearnerInit as LearnerParts};

@@ -8,7 +8,6 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
-mod aliases;
 pub mod change;
 pub mod config;
 pub mod election;
@@ -26,7 +25,3 @@ pub mod restored;
 pub mod settings;
 pub mod sync;
 pub mod vote;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::election_conns as switchboard;

@@ -101,10 +101,6 @@ impl HeldData {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{DataOrigin as Origin, HeldData as Holds};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -403,7 +403,3 @@ pub enum ZabEvent {
 
 /// The actions for the caller to perform, in order.
 pub type Outbox = Vec<Action>;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ServingState as Standing, ZabEvent as News};

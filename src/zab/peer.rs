@@ -349,7 +349,3 @@ impl Peer {
 
 #[cfg(test)]
 mod tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::PeerInit as Start;

@@ -123,10 +123,6 @@ impl QuorumVerifier {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::QuorumVerifier as Verifier;
-
 #[cfg(test)]
 mod tests {
     use proptest::collection::{btree_map, btree_set};

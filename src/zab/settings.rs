@@ -99,7 +99,3 @@ impl Default for ZabLimits {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::ZabLimits as Limits;

@@ -134,10 +134,6 @@ fn decide_between(learner: Zxid, floor: Zxid, next: Option<Zxid>, is_ringkeeper:
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{LogLookup as Located, SyncPlan as Plan};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -552,7 +552,3 @@ impl Leader {
 fn next_epoch(accepted: Epoch) -> Epoch {
     Epoch::new(accepted.to_u32().saturating_add(1))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{HandlerStage as Stage, LearnerHandler as Handler, RequestFlow as Requests};

@@ -2,9 +2,9 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
+use command::fuzz_template;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::command::fuzz_template;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_template));
 

@@ -24,7 +24,7 @@ Run one of these as `ringkeeper cli COMMAND`, or type it in the interactive shel
 
 #[test]
 fn the_commands_page_is_current() {
-    let mut root = reproducible(ringkeeper::command::definition()).disable_help_subcommand(true);
+    let mut root = reproducible(command::definition()).disable_help_subcommand(true);
     root.build();
 
     let mut page = INTRODUCTION.to_owned();

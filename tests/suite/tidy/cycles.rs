@@ -171,7 +171,7 @@ const SERVER_LAYERS: [&[&str]; 7] = [
     &["frontend", "replica", "log"],
     &["executor"],
     &["start"],
-    &["aliases", "lib"],
+    &["lib"],
 ];
 
 /// Returns the top-level module of the server that contains the file `path`.

@@ -61,12 +61,11 @@ fn the_peer_and_the_tree_have_methods_in_few_files() {
     }
 }
 
-/// Returns the product code in `folder` by path, without tests and without the old names of methods.
+/// Returns the product code in `folder` by path, without tests.
 fn sources_in(folder: &str) -> BTreeMap<String, String> {
     let mut sources = BTreeMap::new();
     for (path, text) in rust_files() {
-        let is_excluded = path.contains("tests") || path.ends_with("aliases.rs");
-        if path.starts_with(folder) && !is_excluded {
+        if path.starts_with(folder) && !path.contains("tests") {
             let lines: Vec<&str> = without_tests(&text).collect();
             sources.insert(path, lines.join("\n"));
         }

@@ -45,10 +45,6 @@ fn functions_that_other_modules_can_call_have_a_doc_comment() {
 
     let mut problems = Vec::new();
     for (path, text) in rust_files() {
-        // An old name is hidden from the documentation, and only calls the current one.
-        if path.contains("aliases") {
-            continue;
-        }
         let lines: Vec<&str> = without_tests(&text).collect();
         for (index, line) in lines.iter().enumerate() {
             if visible_function.is_match(line) && !ends_with_doc_comment(&lines[..index]) {
