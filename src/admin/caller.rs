@@ -15,7 +15,7 @@ use std::net::{AddrParseError, IpAddr};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use config::{Audit, Auth};
-use http_client::owner_proof::Challenge;
+use http::owner_proof::Challenge;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use security::auth::{AuthOutcome, authenticate};

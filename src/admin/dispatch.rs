@@ -3,8 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 
 use config::Config;
-use http_client::owner_proof::Endpoints;
-use http_server::Slot;
+use http::owner_proof::Endpoints;
+use http::server::Slot;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use metrics::prometheus;

@@ -34,10 +34,10 @@ use std::{io, thread};
 
 use client::connect_string::Address;
 use config::{Config, EffectiveSetting, LocalSettings};
+use http::owner_proof::Endpoints;
+use http::server::Slot;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
-use http_client::owner_proof::Endpoints;
-use http_server::Slot;
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue, STRICT_TRANSPORT_SECURITY};
 use hyper::{Response, StatusCode};
@@ -336,7 +336,7 @@ async fn serve_port(admin: Arc<AdminState>, port: Port) {
         tokio::spawn(page::history::poll_server(Arc::clone(&admin)));
         tokio::spawn(balance::drain::run(Arc::clone(&admin)));
     }
-    http_server::accept(listener, |stream, slot| {
+    http::server::accept(listener, |stream, slot| {
         serve(Arc::clone(&admin), endpoint, stream, slot)
     })
     .await;
@@ -364,7 +364,7 @@ async fn serve(admin: Arc<AdminState>, endpoint: Endpoint, mut stream: tokio::ne
     } else {
         idle_timeout
     };
-    let Ok(has_proxy_header) = http_server::skip_proxy_header(&mut stream, header_timeout).await else {
+    let Ok(has_proxy_header) = http::server::skip_proxy_header(&mut stream, header_timeout).await else {
         return;
     };
     // A failed handshake is the client's problem, and not worth a log line.
@@ -393,11 +393,11 @@ async fn serve(admin: Arc<AdminState>, endpoint: Endpoint, mut stream: tokio::ne
 
     let lifetime = match port {
         HttpPort::Admin => ADMIN_CONNECTION_LIFETIME_MAX,
-        HttpPort::Metrics => http_server::METRICS_LIFETIME,
+        HttpPort::Metrics => http::server::METRICS_LIFETIME,
     };
     match stream {
-        Stream::Plain(stream) => http_server::serve(stream, idle_timeout, lifetime, answer).await,
-        Stream::Tls(stream) => http_server::serve(stream, idle_timeout, lifetime, answer).await,
+        Stream::Plain(stream) => http::server::serve(stream, idle_timeout, lifetime, answer).await,
+        Stream::Tls(stream) => http::server::serve(stream, idle_timeout, lifetime, answer).await,
     }
 }
 

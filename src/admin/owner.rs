@@ -1,4 +1,4 @@
-//! The server's side of the [proof](http_client::owner_proof) that a caller may read its files.
+//! The server's side of the [proof](http::owner_proof) that a caller may read its files.
 //!
 //! Invariant: the key is written only by a server that has locked its data directory, so a second server that is
 //! started by mistake cannot replace it. Each process has a new key, so a copy of the directory grants nothing later.
@@ -8,7 +8,7 @@ use std::path::{self, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use data_dir::recovery::data_paths::DataPaths;
-use http_client::owner_proof::{Challenge, Endpoints, KEY_FILE, Key, PROOF_HEADER};
+use http::owner_proof::{Challenge, Endpoints, KEY_FILE, Key, PROOF_HEADER};
 use hyper::{HeaderMap, StatusCode};
 use runtime::blocking::{BlockingError, ThreadPool};
 use status::command::FourLetterCommand;

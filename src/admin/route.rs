@@ -3,7 +3,7 @@
 //! Invariant: a request reaches a handler only through [`resolve`], and every entry of the tables that it reads has an
 //! access level.
 
-use http_client::owner_proof::CHALLENGE_PATH;
+use http::owner_proof::CHALLENGE_PATH;
 use hyper::Method;
 
 use crate::access::Access::{self, Change, Data, Public, Root, Status};

@@ -2,7 +2,7 @@
 //!
 //! A response that is read into memory is limited to `BODY_LEN_MAX` bytes.
 //!
-//! Each new connection begins with the [proof](http_client::owner_proof) that this process may read the server's files,
+//! Each new connection begins with the [proof](http::owner_proof) that this process may read the server's files,
 //! if it may.
 
 pub(crate) mod error;
@@ -13,8 +13,8 @@ use std::time::Duration;
 use client::connect_string::Address;
 use client::transport;
 use client::wrong_port::{Port, diagnose};
-use http_client::Connection;
-use http_client::owner_proof::{CHALLENGE_PATH, Challenge, Endpoints, PROOF_HEADER};
+use http::client::Connection;
+use http::owner_proof::{CHALLENGE_PATH, Challenge, Endpoints, PROOF_HEADER};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::http::request::Builder;
@@ -228,7 +228,7 @@ impl AdminClient {
     async fn fetch_challenge(&self, connection: &mut Connection) -> Result<Option<Challenge>, ConnectionError> {
         let request = self.with_headers(Request::get(CHALLENGE_PATH));
         let response = connection.send(request, Bytes::new()).await?;
-        let body = http_client::read_body(response, CHALLENGE_LEN_MAX).await;
+        let body = http::client::read_body(response, CHALLENGE_LEN_MAX).await;
         Ok(body.ok().and_then(|body| serde_json::from_slice(&body).ok()))
     }
 
@@ -391,6 +391,6 @@ pub async fn read_body(response: Response<Incoming>) -> Result<Bytes, String> {
 
 /// Reads the whole body of a response, within [`RESPONSE_TIMEOUT`] and [`BODY_LEN_MAX`].
 pub(crate) async fn read_in_time(response: Response<Incoming>) -> Result<Bytes, ConnectionError> {
-    let body = timeout(RESPONSE_TIMEOUT, http_client::read_body(response, BODY_LEN_MAX)).await??;
+    let body = timeout(RESPONSE_TIMEOUT, http::client::read_body(response, BODY_LEN_MAX)).await??;
     Ok(body)
 }

@@ -41,7 +41,7 @@ pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let bind = || bind_first(addresses).and_then(tokio::net::TcpListener::from_std);
     let listener = runtime.block_on(net::listener::retry_while_in_use_with(tokio::time::sleep, bind))?;
-    let accept = http_server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
+    let accept = http::server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
     thread::Builder::new()
         .name("http".to_owned())
         .spawn(move || runtime.block_on(accept))
@@ -62,7 +62,10 @@ fn bind_first(addresses: &[SocketAddr]) -> io::Result<std::net::TcpListener> {
 }
 
 async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
-    if http_server::skip_proxy_header(&mut stream, IDLE_TIMEOUT).await.is_err() {
+    if http::server::skip_proxy_header(&mut stream, IDLE_TIMEOUT)
+        .await
+        .is_err()
+    {
         return;
     }
     let monitored = &*monitored;
@@ -70,7 +73,7 @@ async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
         let (status, text) = monitored.answer(request.method(), request.uri().path()).await;
         response(status, text)
     };
-    http_server::serve(stream, IDLE_TIMEOUT, http_server::METRICS_LIFETIME, answer).await;
+    http::server::serve(stream, IDLE_TIMEOUT, http::server::METRICS_LIFETIME, answer).await;
 }
 
 fn response(status: StatusCode, text: String) -> Response<Full<Bytes>> {

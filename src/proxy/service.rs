@@ -23,7 +23,7 @@ use crate::worker::Worker;
 use crate::{port_check, warnings};
 
 /// The file descriptors that are reserved for the process and the metrics port.
-const DESCRIPTORS_RESERVED: usize = 16 + http_server::CONNECTIONS_MAX;
+const DESCRIPTORS_RESERVED: usize = 16 + ::http::server::CONNECTIONS_MAX;
 /// The file descriptors that are reserved for each thread's event loop, health connections and DNS lookups.
 const DESCRIPTORS_PER_THREAD: usize = 32;
 

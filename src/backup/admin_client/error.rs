@@ -5,7 +5,7 @@ use std::io;
 
 use client::connect_string::Address;
 use client::wrong_port::Diagnosis;
-use http_client::HttpError;
+use http::client::HttpError;
 use output::cause::with_cause;
 use tokio::task::JoinError;
 use tokio::time::error::Elapsed;

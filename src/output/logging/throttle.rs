@@ -56,7 +56,7 @@ const MODULES: &[(&str, Option<Rate>)] = &[
     ("ringkeeper_server::frontend::refusals", Some(PER_ADDRESS)),
     ("ringkeeper_server::frontend", Some(CLIENTS)),
     ("ringkeeper_admin", Some(CLIENTS)),
-    ("ringkeeper_http_server", Some(CLIENTS)),
+    ("ringkeeper_http::server", Some(CLIENTS)),
     ("ringkeeper_net", Some(CLIENTS)),
     ("ringkeeper_server::link", Some(ENSEMBLE)),
     (REPLICA, Some(ENSEMBLE)),

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use http_client::{Connection, HttpError, read_body};
+use http::client::{Connection, HttpError, read_body};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HOST, LOCATION};
 use hyper::{Method, Request, Response, StatusCode, Uri};

@@ -3,8 +3,6 @@
 //! Callers apply their own timeouts, and handle redirects and status codes. The message of an error includes its
 //! causes, because every caller only reports it.
 
-pub mod owner_proof;
-
 use std::error::Error;
 
 use http_body_util::{BodyExt as _, Full, Limited};

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::task::JoinHandle;
 
-use crate::CONNECTIONS_MAX;
+use super::CONNECTIONS_MAX;
 
 /// The most connections that are exempt from being closed.
 const KEPT_MAX: usize = CONNECTIONS_MAX / 2;
@@ -33,11 +33,11 @@ impl Slot {
 
 /// The connections of one port, oldest first.
 #[derive(Default)]
-pub(crate) struct Slots(VecDeque<(Slot, JoinHandle<()>)>);
+pub(super) struct Slots(VecDeque<(Slot, JoinHandle<()>)>);
 
 impl Slots {
     /// Frees a slot if all are taken, and returns once that connection is closed.
-    pub(crate) async fn make_room(&mut self) {
+    pub(super) async fn make_room(&mut self) {
         self.0.retain(|(_, task)| !task.is_finished());
         if self.0.len() < CONNECTIONS_MAX {
             return;
@@ -52,7 +52,7 @@ impl Slots {
     }
 
     /// Adds the task of a new connection.
-    pub(crate) fn add(&mut self, slot: Slot, task: JoinHandle<()>) {
+    pub(super) fn add(&mut self, slot: Slot, task: JoinHandle<()>) {
         self.0.push_back((slot, task));
     }
 }
