@@ -241,8 +241,8 @@ fn check_origin(config: &Config, attempt: &AccessRequest<'_>, access: Access) ->
         headers,
         word,
     } = *attempt;
-    let operators = &config.local.operators;
-    let is_restricted = operators.is_loopback_only && !is_loopback(peer.address);
+    let settings = &config.local.admin;
+    let is_restricted = settings.is_loopback_only && !is_loopback(peer.address);
     // Health checks that were written for ZooKeeper use `ruok`.
     if is_restricted && word != Some("ruok") {
         return Err(Denied::NotLoopback);
@@ -254,7 +254,7 @@ fn check_origin(config: &Config, attempt: &AccessRequest<'_>, access: Access) ->
             Header::Explicit => {}
         }
     }
-    let lacks_certificate = operators.needs_certificate && peer.certificate == Certificate::None;
+    let lacks_certificate = settings.needs_certificate && peer.certificate == Certificate::None;
     if access >= Access::Data && lacks_certificate {
         return Err(Denied::NoAdminCertificate);
     }
@@ -300,12 +300,12 @@ fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
 
 /// Logs a warning if callers on other hosts can make themselves administrators, by changing the root's ACL.
 pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
-    let operators = &admin.config.local.operators;
-    let Some(address) = operators.admin.filter(|address| !is_loopback(address.ip())) else {
+    let settings = &admin.config.local.admin;
+    let Some(address) = settings.address.filter(|address| !is_loopback(address.ip())) else {
         return;
     };
-    let has_root_routes = operators.snapshot_enabled || operators.restore_enabled || operators.balance_enabled;
-    let is_protected = operators.needs_certificate || operators.is_loopback_only;
+    let has_root_routes = settings.snapshot_enabled || settings.restore_enabled || settings.balance_enabled;
+    let is_protected = settings.needs_certificate || settings.is_loopback_only;
     if !has_root_routes || is_protected {
         return;
     }

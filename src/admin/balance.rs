@@ -95,7 +95,7 @@ impl Failure {
 
 /// Runs a command, and returns the fields of its response.
 pub(super) async fn run(admin: &AdminState, route: BalanceRoute, body: Incoming) -> Result<Value, Failure> {
-    if !admin.config.local.operators.balance_enabled && route != BalanceRoute::DrainStatus {
+    if !admin.config.local.admin.balance_enabled && route != BalanceRoute::DrainStatus {
         let reason = "this command is disabled; set ringkeeper.admin.balance.enabled=true".to_owned();
         return Err(Failure {
             status: StatusCode::FORBIDDEN,

@@ -58,7 +58,7 @@ impl Connection {
     pub(super) async fn answer(&self, admin: &AdminState, request: Request<Incoming>) -> AdminResponse {
         let reloaded = admin.reloads.latest();
         let config = reloaded.as_deref().unwrap_or(&admin.config);
-        let command_url = &config.local.operators.command_url;
+        let command_url = &config.local.admin.command_url;
         let Some((route, access)) = route::resolve(request.method(), request.uri().path(), command_url) else {
             return no_route(&request);
         };
@@ -95,7 +95,7 @@ impl Connection {
         caller: &Caller,
         request: Request<Incoming>,
     ) -> AdminResponse {
-        let operators = &config.local.operators;
+        let settings = &config.local.admin;
         let query = request.uri().query().unwrap_or_default();
         let log_entry = || Entry::new(command_name(route), caller, config);
         match route {
@@ -104,13 +104,13 @@ impl Connection {
             Route::Ready => ready(admin).await,
             Route::OwnerChallenge => self.owner_check.answer(admin).await,
             Route::Page(route) => page::answer(admin, route, caller, request).await,
-            Route::CommandList => AdminResponse::new(StatusCode::OK, HTML, commands::list(&operators.command_url)),
+            Route::CommandList => AdminResponse::new(StatusCode::OK, HTML, commands::list(&settings.command_url)),
             Route::Command(command) => commands::run(admin, caller, command, query).await,
             Route::UnknownCommand => {
-                let name_start = operators.command_url.len() + "/".len();
+                let name_start = settings.command_url.len() + "/".len();
                 commands::unknown(&request.uri().path()[name_start..])
             }
-            Route::Snapshot | Route::Log | Route::LogStart if !operators.snapshot_enabled => {
+            Route::Snapshot | Route::Log | Route::LogStart if !settings.snapshot_enabled => {
                 let reason = "snapshots are disabled by admin.snapshot.enabled=false";
                 log_entry().failed(reason);
                 commands::failure(command_name(route), StatusCode::SERVICE_UNAVAILABLE, reason)

@@ -17,7 +17,7 @@ pub(super) fn is_known(host: &str, config: &Config) -> bool {
     let is_own = is_name("localhost") || rustix::system::uname().nodename().to_str().is_ok_and(is_name);
     let mut members = config.membership.iter().flat_map(|membership| &membership.members);
     let is_member = members.any(|member| is_name(&member.host));
-    let patterns = &config.local.operators.host_names;
+    let patterns = &config.local.admin.host_names;
     let is_configured = patterns.iter().any(|pattern| matches(pattern, name));
     is_address || is_own || is_member || is_configured
 }

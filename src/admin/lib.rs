@@ -140,12 +140,12 @@ impl Endpoint {
     const ALL: [Endpoint; 3] = [Endpoint::Admin, Endpoint::Metrics, Endpoint::SecureMetrics];
 
     fn address(self, admin: &AdminState) -> Option<SocketAddr> {
-        let operators = &admin.config.local.operators;
+        let settings = &admin.config.local.admin;
         let secure_address = admin.secure_metrics.as_ref().map(|(address, _)| *address);
         match self {
-            Endpoint::Admin => operators.admin,
+            Endpoint::Admin => settings.address,
             // If both metrics ports have one address, the secure socket also accepts plain HTTP.
-            Endpoint::Metrics => operators.metrics.filter(|address| Some(*address) != secure_address),
+            Endpoint::Metrics => settings.metrics.filter(|address| Some(*address) != secure_address),
             Endpoint::SecureMetrics => secure_address,
         }
     }
@@ -358,7 +358,7 @@ async fn serve(admin: Arc<AdminState>, endpoint: Endpoint, mut stream: tokio::ne
         return;
     };
     let port_tls = endpoint.tls(&admin);
-    let idle_timeout = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
+    let idle_timeout = Duration::from_millis(admin.config.local.admin.idle_timeout_ms.into());
     let header_timeout = if port_tls.is_some() {
         tls::HANDSHAKE_TIMEOUT
     } else {

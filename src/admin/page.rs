@@ -135,7 +135,7 @@ async fn run(
         PageRoute::Node => node::get(admin, caller, parse_request(request).await?).await,
         PageRoute::Change => {
             let change = parse_request(request).await?;
-            if !admin.config.local.operators.is_page_writable {
+            if !admin.config.local.admin.is_page_writable {
                 return Err(AdminResponse::text(
                     StatusCode::FORBIDDEN,
                     "changes from the web page are disabled: set ringkeeper.page.writable=true to allow them",

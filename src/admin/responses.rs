@@ -262,7 +262,7 @@ pub(super) fn leader(_: &AdminState, report: &StatusReport) -> Fields {
 
 /// Returns the values of `mntr`, as JSON numbers where possible.
 pub(super) fn monitor(admin: &AdminState, report: &StatusReport) -> Fields {
-    let has_prometheus = admin.config.local.operators.metrics.is_some();
+    let has_prometheus = admin.config.local.admin.metrics.is_some();
     let text = mntr::text(&report.gauges, &report.metrics, has_prometheus);
 
     let mut fields = Map::new();

@@ -175,8 +175,8 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
 
 /// Checks that a restore may begin, and takes the lock that excludes other restores.
 fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
-    let operators = &admin.config.local.operators;
-    if !operators.restore_enabled {
+    let settings = &admin.config.local.admin;
+    if !settings.restore_enabled {
         return Err(RestoreError::Disabled);
     }
     if admin.config.membership.is_some() {
@@ -191,7 +191,7 @@ fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
     }
 
     let mut last = admin.last_restore.lock().unwrap_or_else(PoisonError::into_inner);
-    let pause = Duration::from_millis(operators.copy_pause.into());
+    let pause = Duration::from_millis(settings.copy_pause.into());
     if let Some(wait) = last.and_then(|last| pause.checked_sub(last.elapsed())) {
         return Err(RestoreError::RateLimited {
             wait_s: wait.as_secs() + 1,

@@ -92,7 +92,7 @@ async fn take_snapshot(admin: &AdminState) -> Result<SnapshotDownload, DownloadE
 /// Returns whether the rate limit allows a snapshot now. If it does, the next pause starts.
 fn try_admit(admin: &AdminState) -> bool {
     // The setting is named in ms, but ZooKeeper 3.9 reads it as microseconds for snapshots.
-    let pause = Duration::from_micros(admin.config.local.operators.copy_pause.into());
+    let pause = Duration::from_micros(admin.config.local.admin.copy_pause.into());
     let mut last = admin.last_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
     if last.is_some_and(|last| last.elapsed() < pause) {
         return false;

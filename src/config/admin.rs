@@ -19,7 +19,7 @@ pub struct AdminTlsSettings {
 pub struct AdminSettings {
     /// `admin.serverAddress` and `admin.serverPort`: the address for commands, metrics and health checks. The default
     /// is 127.0.0.1:8080, whereas ZooKeeper listens on all interfaces. `None` with `admin.enableServer=false`.
-    pub admin: Option<SocketAddr>,
+    pub address: Option<SocketAddr>,
     /// `ringkeeper.admin.loopbackOnly`: callers with another address get only health checks and metrics. Default false.
     pub is_loopback_only: bool,
     /// TLS, enabled by `admin.portUnification` or `admin.forceHttps`. Default `None` (disabled).

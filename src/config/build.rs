@@ -87,7 +87,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id_text: Op
         connection_throttle: connection_throttle(settings),
         whitelist: whitelist(settings),
         read_only_mode: settings.bool("readonlymode.enabled"),
-        operators: admin::build(settings),
+        admin: admin::build(settings),
         tls,
         proxy_protocol: proxy_protocol::build(settings, client_port),
         auth: auth::build(settings, logins.as_ref()),

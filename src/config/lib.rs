@@ -170,7 +170,7 @@ pub struct LocalSettings {
     /// server its only effect is to allow `isro`.
     pub read_only_mode: bool,
     /// The admin and metrics HTTP ports.
-    pub operators: AdminSettings,
+    pub admin: AdminSettings,
     /// TLS for client connections. Default `None` (disabled).
     pub tls: Option<ClientTls>,
     /// The port for load balancers that send the PROXY protocol.

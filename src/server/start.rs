@@ -187,7 +187,7 @@ fn admin_state(
         certificates,
         ..
     } = context.clone();
-    let secure = match &config.local.operators.tls {
+    let secure = match &config.local.admin.tls {
         Some(rules) => {
             let client_port = certificates;
             let certificates = load_certificates(&rules.stores, "operators")?;
@@ -233,7 +233,7 @@ fn secure_metrics(config: &Config, settings: &[EffectiveSetting]) -> Result<Opti
     let tls = AdminTls {
         certificates: load_certificates(&https.stores, "metrics")?,
         rules: AdminTlsSettings {
-            is_forced: config.local.operators.metrics != Some(https.address),
+            is_forced: config.local.admin.metrics != Some(https.address),
             stores: https.stores,
         },
         client_port: None,

@@ -41,7 +41,7 @@ pub fn respond(request: &[u8], config: &Config, ensemble_id: Option<u64>) -> Opt
         id: config.membership.as_ref().map(|membership| membership.my_id.to_u64()),
         ensemble: ensemble_id,
         instance: INSTANCE.clone(),
-        admin: config.local.operators.admin,
+        admin: config.local.admin.address,
     };
     Some(format!("{}\n", serde_json::json!(identity)))
 }

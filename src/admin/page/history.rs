@@ -161,7 +161,7 @@ impl PageHistory {
         let is_at_risk = report.is_some_and(|report| members::is_quorum_at_risk(config, report, &state.members));
 
         json!({
-            "is_writable": config.local.operators.is_page_writable,
+            "is_writable": config.local.admin.is_page_writable,
             "clock_ms": Now::read().wall.to_i64(),
             "kept_ms": RETENTION_MS,
             "silent_since_ms": state.unresponsive_since_ms,

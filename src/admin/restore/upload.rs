@@ -49,7 +49,7 @@ impl Upload {
         let source = Source {
             body,
             runtime: Handle::current(),
-            idle_max: Duration::from_millis(local.operators.idle_timeout_ms.into()),
+            idle_max: Duration::from_millis(local.admin.idle_timeout_ms.into()),
             len: 0,
             len_max,
         };

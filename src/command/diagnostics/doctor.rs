@@ -115,7 +115,7 @@ fn gather(arguments: &Arguments, version: &str) -> String {
         section(&format!("files in {}", dir.display()), &files(&dir));
     }
 
-    if let Some(address) = config.local.operators.admin {
+    if let Some(address) = config.local.admin.address {
         let fetch = |path| fetch_admin(address, path, &arguments.credentials);
         let metrics = fetch("/commands/monitor");
         if let Some(passwords) = session_passwords(&metrics) {

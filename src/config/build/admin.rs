@@ -11,7 +11,7 @@ pub(super) fn build(settings: &mut Settings) -> AdminSettings {
     let tls = if is_enabled { tls::admin(settings) } else { None };
     let needs_certificate = is_enabled && needs_certificate(settings);
     let host_names = host_names(settings);
-    let admin = if is_enabled {
+    let address = if is_enabled {
         socket_address(settings, "admin.serverAddress", "admin.serverPort")
     } else {
         None
@@ -20,7 +20,7 @@ pub(super) fn build(settings: &mut Settings) -> AdminSettings {
     let command_url = settings.text("admin.commandURL");
 
     AdminSettings {
-        admin,
+        address,
         is_loopback_only: settings.bool("ringkeeper.admin.loopbackOnly"),
         tls,
         needs_certificate,

@@ -201,7 +201,7 @@ mod tests {
             let (loaded, https) = loaded(ports, STORES);
 
             assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
-            let http = loaded.config.local.operators.metrics;
+            let http = loaded.config.local.admin.metrics;
             assert_eq!(http.map(|address| address.port()), http_port, "{ports}");
             assert_eq!(https.unwrap().map(|https| https.address.port()), https_port, "{ports}");
         }
@@ -229,7 +229,7 @@ mod tests {
         ] {
             let (loaded, https) = loaded("httpsPort=7443", &format!("{STORES}\n{line}"));
 
-            assert_eq!(loaded.config.local.operators.metrics, None);
+            assert_eq!(loaded.config.local.admin.metrics, None);
             assert!(https.unwrap_err().to_string().contains(expected), "{line}");
             let warnings = format!("{:?}", loaded.warnings);
             assert!(warnings.contains(expected), "{warnings}");

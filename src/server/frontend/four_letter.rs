@@ -184,7 +184,7 @@ impl<'a> Reporter<'a> {
         TextOptions {
             now,
             is_draining: self.context.shared.shedding.is_draining(),
-            has_prometheus: local.operators.metrics.is_some(),
+            has_prometheus: local.admin.metrics.is_some(),
             sessionless_timeout_ms: i64::from(local.sessionless_timeout_ms),
         }
     }
