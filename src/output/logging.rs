@@ -237,13 +237,8 @@ fn filter(level: &str) -> Result<EnvFilter, InitError> {
         }
     }
 
-    // Sort the directives by the length of their target, so that the more specific ones come last. If two directives
-    // expand to the same module, the later one wins.
-    let mut parts: Vec<&str> = level.split(',').collect();
-    parts.sort_by_key(|part| part.rfind('='));
-    let directives: Vec<String> = parts.into_iter().flat_map(targets::expand).collect();
     EnvFilter::builder()
-        .parse(format!("{QUIET_LIBRARIES},{}", directives.join(",")))
+        .parse(format!("{QUIET_LIBRARIES},{}", targets::translate(level)))
         .map_err(|_| invalid())
 }
 
@@ -259,11 +254,11 @@ mod tests {
     }
 
     #[test]
-    fn the_more_specific_directive_wins_for_a_moved_module() {
-        let filter = filter("ringkeeper::server::log=off,ringkeeper::server=debug")
+    fn a_directive_for_one_crate_overrides_that_of_its_group() {
+        let filter = filter("ringkeeper::admin=off,ringkeeper::server=debug")
             .unwrap()
             .to_string();
-        assert!(filter.contains("ringkeeper_codec::progress=off"), "{filter}");
+        assert!(filter.contains("ringkeeper_admin=off"), "{filter}");
     }
 
     #[test]

@@ -319,13 +319,10 @@ fn unwritable_command_output_is_an_error_and_not_a_panic() {
     assert_eq!(both_full.status.code(), Some(1), "{both_full:?}");
 }
 
-/// Log targets are module paths. The server is a separate crate, so its targets are renamed to `ringkeeper::server`.
+/// Log targets are module paths, with `ringkeeper::` instead of the prefix of their crate's name.
 #[test]
 fn log_filters_and_lines_name_modules_below_ringkeeper() {
-    for (format, expected) in [
-        ("text", " ringkeeper::server::"),
-        ("json", r#""target":"ringkeeper::server::"#),
-    ] {
+    for (format, expected) in [("text", " ringkeeper::"), ("json", r#""target":"ringkeeper::"#)] {
         let folder = TempDir::new().expect("there is a temporary directory");
         let config = folder.path().join("zoo.cfg");
         let log = folder.path().join("log");
