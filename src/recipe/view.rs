@@ -29,18 +29,6 @@ pub enum ZnodeChange {
     Deleted(String, Znode),
 }
 
-/// The predecessor of [`ZnodeChange`]. It remains, because Rust has no aliases for variants with fields.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change<'v> {
-    /// The znode was created.
-    Came(&'v str, &'v Znode),
-    /// The znode's data was set, or the znode was replaced.
-    Became(&'v str, &'v Znode),
-    /// The znode was deleted. This is its last known state.
-    Went(&'v str, &'v Znode),
-}
-
 /// How deep to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
@@ -135,34 +123,12 @@ impl View {
             .filter_map(|path| ZnodeChange::between(path, before.znodes().get(path), self.znodes().get(path)))
             .collect()
     }
-
-    /// The predecessor of [`diff`](View::diff).
-    #[doc(hidden)]
-    pub fn changes<'v>(&'v self, before: &'v View) -> Vec<Change<'v>> {
-        let identity = |node: &Znode| (node.stat.czxid, node.stat.mzxid);
-        let created_or_updated = self
-            .znodes()
-            .iter()
-            .filter_map(|(path, node)| match before.znodes().get(path) {
-                None => Some(Change::Came(path, node)),
-                Some(old) if identity(old) != identity(node) => Some(Change::Became(path, node)),
-                Some(_) => None,
-            });
-        let deleted = before
-            .znodes()
-            .iter()
-            .filter(|(path, _)| !self.znodes().contains_key(*path));
-        created_or_updated
-            .chain(deleted.map(|(path, node)| Change::Went(path, node)))
-            .collect()
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use proto::record::Stat;
 
-    use super::Change::{Became, Came, Went};
     use super::*;
 
     /// Builds a view from the path, czxid and mzxid of each znode.
@@ -196,15 +162,5 @@ mod tests {
             ZnodeChange::Deleted("gone".into(), gone.clone()),
         ];
         assert_eq!(after.diff(&before), expected);
-
-        assert_eq!(
-            after.changes(&before),
-            [
-                Became("made_again", made_again),
-                Came("new", new),
-                Became("set", set),
-                Went("gone", gone)
-            ]
-        );
     }
 }
