@@ -14,7 +14,7 @@ use std::borrow::Cow;
 
 use crate::error::DecodeError;
 pub(crate) use fixed::Fixed;
-pub use fixed::{FixedWriter, write_fixed};
+pub use fixed::FixedWriter;
 
 /// The length or count that stands for null.
 const NULL: i32 = -1;
@@ -414,7 +414,7 @@ macro_rules! records {
             #[inline]
             fn encode(&self, writer: &mut $crate::jute::Writer<'_>) {
                 const LEN: usize = <$name as $crate::jute::Record<'static>>::LEN_MIN;
-                $crate::jute::write_fixed::<LEN>(writer, |fields| $crate::jute::Fixed::encode_fixed(self, fields));
+                writer.fixed::<LEN>(|fields| $crate::jute::Fixed::encode_fixed(self, fields));
             }
         }
 

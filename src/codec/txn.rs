@@ -18,7 +18,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
 use proto::error::DecodeError;
-use proto::jute::{Reader, Record, Writer, write_fixed};
+use proto::jute::{Reader, Record, Writer};
 use proto::opcode::OpCode;
 use proto::record as wire;
 use tree::acl::{Acl, AclList};
@@ -46,7 +46,7 @@ const PARENT_CVERSION_UNKNOWN: i32 = -1;
 /// Appends the encoding of `txn`.
 pub fn encode(txn: &Txn, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
-    write_fixed::<HEADER_LEN>(&mut writer, |header| {
+    writer.fixed::<HEADER_LEN>(|header| {
         header.i64(txn.session.to_i64());
         header.i32(txn.cxid.to_i32());
         header.i64(txn.zxid.to_wire());
@@ -55,7 +55,7 @@ pub fn encode(txn: &Txn, out: &mut Vec<u8>) {
     });
     encode_op(&txn.op, &mut writer);
     if let Some(digest) = txn.digest {
-        write_fixed::<DIGEST_LEN>(&mut writer, |fields| {
+        writer.fixed::<DIGEST_LEN>(|fields| {
             fields.i32(DIGEST_VERSION);
             fields.i64(digest.cast_signed());
         });

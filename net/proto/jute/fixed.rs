@@ -5,22 +5,24 @@
 
 use super::Writer;
 
-/// Appends the `LEN` bytes that `fill` writes. This is not a method, because those of `Writer` are a stable API.
-///
-/// # Panics
-/// If `fill` writes more or fewer.
-#[inline]
-pub fn write_fixed<const LEN: usize>(writer: &mut Writer<'_>, fill: impl FnOnce(&mut FixedWriter<LEN>)) {
-    let mut fields = FixedWriter {
-        bytes: [0; LEN],
-        len: 0,
-    };
-    fill(&mut fields);
-    assert!(fields.len == LEN, "the fields have the stated length");
-    writer.raw(&fields.bytes);
+impl Writer<'_> {
+    /// Appends the `LEN` bytes that `fill` writes.
+    ///
+    /// # Panics
+    /// If `fill` writes more or fewer.
+    #[inline]
+    pub fn fixed<const LEN: usize>(&mut self, fill: impl FnOnce(&mut FixedWriter<LEN>)) {
+        let mut fields = FixedWriter {
+            bytes: [0; LEN],
+            len: 0,
+        };
+        fill(&mut fields);
+        assert!(fields.len == LEN, "the fields have the stated length");
+        self.raw(&fields.bytes);
+    }
 }
 
-/// Writes fields into `LEN` bytes. See [`write_fixed`].
+/// Writes fields into `LEN` bytes. See [`Writer::fixed`].
 #[derive(Debug)]
 pub struct FixedWriter<const LEN: usize> {
     bytes: [u8; LEN],
