@@ -204,7 +204,7 @@ pub fn draw(random: &mut Random, profile: Profile, params: &mut RunParams) {
         setup.sync_break_percent = random.pick(&[5, 20]);
     }
     if random.chance(MIXED_VERSIONS_PERCENT) {
-        setup.earlier_version_percent = 50;
+        setup.without_extensions_percent = 50;
     }
     draw_priorities(random, profile, setup);
     if random.chance(KEPT_CONTAINERS_PERCENT) {

@@ -110,9 +110,9 @@ pub struct Setup {
     pub divergence_percent: usize,
     /// The percentage of a leader's transmissions to a joining learner after which their connection breaks.
     pub sync_break_percent: usize,
-    /// The percentage of connections to a leader on which a follower acts as version 0.2.0, which does not commit
-    /// early. A member thus changes its version in both directions, even within a term.
-    pub earlier_version_percent: usize,
+    /// The percentage of connections to a leader on which a follower acts as one without extensions: it does not commit
+    /// early, and sends no PROGRESS. A member thus loses and regains these extensions, even within a term.
+    pub without_extensions_percent: usize,
     /// Whether no fault may cost a client its connection.
     pub keeps_all_connections: bool,
     /// Whether a follower must send its ACK before the reply to a setData. That needs one thread and an idle link.
@@ -173,7 +173,7 @@ impl Setup {
             bug: None,
             divergence_percent: 0,
             sync_break_percent: 0,
-            earlier_version_percent: 0,
+            without_extensions_percent: 0,
             keeps_all_connections: false,
             checks_ack_order: false,
             damaged: 0,

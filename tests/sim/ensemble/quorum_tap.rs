@@ -132,7 +132,7 @@ impl QuorumTap {
                 kind::DURABLE | kind::SYNC_AFTER => {
                     assert!(
                         self.commits_early,
-                        "alarms: a member of 0.2.0 gets a packet that it does not know"
+                        "alarms: a follower without extensions gets a packet that it does not know"
                     );
                 }
                 kind::SNAP => {
@@ -172,7 +172,7 @@ impl QuorumTap {
         }
     }
 
-    /// Returns whether `bytes` is a PROGRESS of a learner that poses as an earlier version, which sends none.
+    /// Returns whether `bytes` is a PROGRESS of a learner that poses as one without extensions, which sends none.
     pub fn withholds(&self, bytes: &[u8]) -> bool {
         if self.commits_early || !self.from_learner.received.is_empty() {
             return false;
@@ -254,8 +254,9 @@ pub(super) fn is_quorum_port(port: u16) -> bool {
     [QUORUM_PORT, QUORUM_PORT + PORT_SHIFT].contains(&port)
 }
 
-/// Returns a learner's first packet as version 0.2.0 sends it, or `None` if `bytes` is not exactly such a packet.
-pub fn as_earlier_version(bytes: &[u8]) -> Option<Vec<u8>> {
+/// Returns a follower's first packet without its offer to commit early, or `None` if `bytes` is not exactly such a
+/// packet.
+pub fn without_extensions(bytes: &[u8]) -> Option<Vec<u8>> {
     let (packet, len) = Decoder::new(LIMITS).decode(bytes).ok()??;
     if packet.kind != kind::FOLLOWER_INFO || len != bytes.len() {
         return None;

@@ -71,7 +71,7 @@ struct ServerTap {
     leader_heard_at: Micros,
     /// The silence of a leader that the checks must learn of, or `None` if a script injects the faults.
     silence_max: Option<Micros>,
-    earlier_version_percent: usize,
+    without_extensions_percent: usize,
     checks_ack_order: bool,
     /// Set if the run has [`ServerBug::RepeatsEarly`].
     repeater: Option<Repeater>,
@@ -314,7 +314,7 @@ impl ServerTap {
             quorum_taps: BTreeMap::new(),
             leader_heard_at: 0,
             silence_max: (!setup.is_scripted).then(|| silence_max(&setup.deployment.timing())),
-            earlier_version_percent: setup.earlier_version_percent,
+            without_extensions_percent: setup.without_extensions_percent,
             checks_ack_order: setup.checks_ack_order,
             repeater: (setup.bug == Some(ServerBug::RepeatsEarly)).then(Repeater::default),
             durability: Durability::new(&setup.deployment),
@@ -462,8 +462,8 @@ impl Tap for ServerTap {
             context.report(Report::Check(vote));
         }
         if let Some(tap) = self.quorum_taps.get_mut(&stream) {
-            if tap.awaits_hello() && context.random().chance(self.earlier_version_percent) {
-                bytes = quorum_tap::as_earlier_version(&bytes).unwrap_or(bytes);
+            if tap.awaits_hello() && context.random().chance(self.without_extensions_percent) {
+                bytes = quorum_tap::without_extensions(&bytes).unwrap_or(bytes);
             }
             if tap.withholds(&bytes) {
                 bytes.clear();

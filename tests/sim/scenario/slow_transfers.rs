@@ -100,11 +100,11 @@ fn start_with_observers(seed: Seed, voters: usize, observers: usize, route: Rout
             Route::Buffered => deployment.send_buffer_len = 16 << 20,
             Route::BufferedAndUnreported => {
                 deployment.send_buffer_len = 16 << 20;
-                setup.earlier_version_percent = 100;
+                setup.without_extensions_percent = 100;
             }
             Route::Unreported => {
                 deployment.send_buffer_len = 4 << 10;
-                setup.earlier_version_percent = 100;
+                setup.without_extensions_percent = 100;
             }
         }
     });
