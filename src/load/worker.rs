@@ -83,20 +83,32 @@ impl Worker {
 
     async fn serve(&self) {
         let opening = SessionPool::open(&self.load, &self.access, self.share);
-        let (pool, tasks) = match self.while_alive(opening).await {
-            Some(Ok(opened)) => opened,
-            Some(Err(error)) => return self.send(Event::Done(Err(error))),
-            None => return,
+        let Some(opened) = self.while_alive(opening).await else {
+            return;
+        };
+        let (pool, tasks) = match opened {
+            Ok(opened) => opened,
+            Err(error) => {
+                self.send(Event::Done(Err(error)));
+                return;
+            }
         };
         self.send(Event::Done(Ok(())));
+
         self.while_alive(self.follow_orders(&pool)).await;
         timeout(CLOSE_TIMEOUT, pool.end()).await;
         tasks.cancel().await;
     }
 
+    /// Returns the result of `work`, or cancels it and returns `None` if the team ends first.
     async fn while_alive<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let ended = async { self.alive.recv().await.ok().and(None) };
-        future::or(async { Some(work.await) }, ended).await
+        let finished = async { Some(work.await) };
+        let team_ended = async {
+            // The channel carries no message, so this returns only when it is closed.
+            _ = self.alive.recv().await;
+            None
+        };
+        future::or(finished, team_ended).await
     }
 
     async fn follow_orders(&self, pool: &Rc<SessionPool>) {

@@ -2,6 +2,7 @@
 //!
 //! A peer *proves* that with a notification that has the member's id, and no other ensemble's. That rules out mistakes,
 //! such as an address that another server has taken. Only TLS or SASL rules out an attacker.
+//! The pure function [`judge`] decides about each notification, and [`Route`] applies its [`Verdict`].
 //!
 //! Invariant: a peer that was reached through a hint neither gets nor supplies a vote until it has proved itself.
 //! ZooKeeper and Ringkeeper up to 0.4.0 send no id, and a server without data could belong to any ensemble, so only DNS
@@ -28,7 +29,7 @@ pub(super) struct Route {
 }
 
 /// Why a notification must be dropped, and its connection closed.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum WrongPeer {
     #[error("{address} is the address of member {}; check the member list and DNS", .member.to_u64())]
     OtherMember { address: IpAddr, member: Sid },
@@ -58,7 +59,7 @@ enum SenderData {
 }
 
 /// The decision about the sender of a notification.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     /// It has proved that it is the member.
     Proven,
@@ -66,6 +67,7 @@ enum Verdict {
     Unidentified,
     /// It has another ensemble's data, and no hint has led to it. The election handles such a member.
     Foreign,
+    /// Its notification is dropped, and its connection is closed.
     Rejected(WrongPeer),
 }
 
@@ -74,15 +76,20 @@ enum Verdict {
 enum Origin {
     /// The peer has connected from it.
     Accepted,
+    /// DNS has it for the member's host name, or the member list has it.
     Name,
+    /// The member was seen at it, or a server there has requested a dial-back under the member's id.
     Hint,
 }
 
 /// What the peer's last notification has shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proof {
+    /// No notification has arrived yet.
     Awaited,
+    /// The peer is the member.
     Given,
+    /// The peer was accepted without a proof.
     Lacking,
 }
 
@@ -138,57 +145,36 @@ impl Route {
         notification: &Notification,
         neighbours: Option<&Neighbours>,
     ) -> Result<(), WrongPeer> {
-        let data = if member.peer().election().is_foreign(notification) {
-            SenderData::Foreign
-        } else if notification.holds == HeldData::Nothing {
-            SenderData::Nothing
-        } else {
-            SenderData::Compatible
-        };
-        let sender = Sender {
-            sid: neighbours.map(|neighbours| neighbours.sender),
-            data,
-        };
-
-        match self.judge(sid, sender) {
-            Verdict::Proven => {
-                self.on_proof(member, sid);
-                return Ok(());
-            }
-            Verdict::Unidentified => member.connections.hints.forget(sid),
-            Verdict::Foreign => self.distrust(member, sid),
-            Verdict::Rejected(wrong_peer) => {
-                self.distrust(member, sid);
-                return Err(wrong_peer);
-            }
-        }
-        self.proof = Proof::Lacking;
-        Ok(())
-    }
-
-    /// Decides whether `sender` may act as the member `expected` on this route.
-    fn judge(self, expected: Sid, sender: Sender) -> Verdict {
-        let address = self.address;
-        if let Some(member) = sender.sid.filter(|sid| *sid != expected) {
-            return Verdict::Rejected(WrongPeer::OtherMember { address, member });
-        }
-
-        let is_hinted = self.origin == Origin::Hint;
-        match (sender.sid, sender.data) {
-            (_, SenderData::Foreign) if is_hinted => Verdict::Rejected(WrongPeer::Foreign(address)),
-            (_, SenderData::Foreign) => Verdict::Foreign,
-            (None, _) if is_hinted => Verdict::Rejected(WrongPeer::Unidentified(address)),
-            (None, _) => Verdict::Unidentified,
-            (Some(_), SenderData::Nothing) if is_hinted => Verdict::Rejected(WrongPeer::Empty(address)),
-            (Some(_), SenderData::Nothing | SenderData::Compatible) => Verdict::Proven,
-        }
+        let sender = Sender::of(member, notification, neighbours);
+        let verdict = judge(self.origin, self.address, sid, sender);
+        self.apply(member, sid, verdict)
     }
 
     /// Handles the end of the connection of `sid`.
     pub(super) fn on_closed(self, member: &mut Member, sid: Sid) {
         if self.proof == Proof::Awaited {
-            self.distrust(member, sid);
+            self.prefer_other_origin(member, sid);
         }
+    }
+
+    /// Records the verdict about the peer in this route, and in the hints for `sid`.
+    fn apply(&mut self, member: &mut Member, sid: Sid, verdict: Verdict) -> Result<(), WrongPeer> {
+        match verdict {
+            Verdict::Proven => self.on_proof(member, sid),
+            Verdict::Unidentified => {
+                self.proof = Proof::Lacking;
+                member.connections.hints.forget(sid);
+            }
+            Verdict::Foreign => {
+                self.proof = Proof::Lacking;
+                self.prefer_other_origin(member, sid);
+            }
+            Verdict::Rejected(wrong_peer) => {
+                self.prefer_other_origin(member, sid);
+                return Err(wrong_peer);
+            }
+        }
+        Ok(())
     }
 
     fn on_proof(&mut self, member: &mut Member, sid: Sid) {
@@ -212,13 +198,52 @@ impl Route {
         }
     }
 
-    /// Makes the next dial of `sid` take the other way, because this one has not led to that member.
-    fn distrust(self, member: &mut Member, sid: Sid) {
+    /// Makes the next dial of `sid` prefer the hint to the name, or the reverse, because this route has not led to that
+    /// member.
+    fn prefer_other_origin(self, member: &mut Member, sid: Sid) {
         match self.origin {
             Origin::Name if member.address_of(sid).is_some() => member.connections.hints.prefer_hint(sid),
             Origin::Hint => member.connections.hints.on_misled(sid),
             Origin::Name | Origin::Accepted => {}
         }
+    }
+}
+
+impl Sender {
+    /// Describes the sender of `notification`, as `member` sees it.
+    fn of(member: &Member, notification: &Notification, neighbours: Option<&Neighbours>) -> Sender {
+        let data = if member.peer().election().is_foreign(notification) {
+            SenderData::Foreign
+        } else if notification.holds == HeldData::Nothing {
+            SenderData::Nothing
+        } else {
+            SenderData::Compatible
+        };
+        Sender {
+            sid: neighbours.map(|neighbours| neighbours.sender),
+            data,
+        }
+    }
+}
+
+/// Decides whether `sender` may act as the member `expected`, at an `address` that came from `origin`.
+fn judge(origin: Origin, address: IpAddr, expected: Sid, sender: Sender) -> Verdict {
+    if let Some(member) = sender.sid.filter(|sid| *sid != expected) {
+        return Verdict::Rejected(WrongPeer::OtherMember { address, member });
+    }
+    match origin {
+        // A hint can lead to any server, so the sender needs both the id and this ensemble's data.
+        Origin::Hint => match (sender.sid, sender.data) {
+            (_, SenderData::Foreign) => Verdict::Rejected(WrongPeer::Foreign(address)),
+            (None, _) => Verdict::Rejected(WrongPeer::Unidentified(address)),
+            (Some(_), SenderData::Nothing) => Verdict::Rejected(WrongPeer::Empty(address)),
+            (Some(_), SenderData::Compatible) => Verdict::Proven,
+        },
+        Origin::Name | Origin::Accepted => match (sender.sid, sender.data) {
+            (_, SenderData::Foreign) => Verdict::Foreign,
+            (None, _) => Verdict::Unidentified,
+            (Some(_), SenderData::Nothing | SenderData::Compatible) => Verdict::Proven,
+        },
     }
 }
 
@@ -229,42 +254,40 @@ mod tests {
     use super::*;
 
     const MEMBER: Sid = Sid::new(1);
+    const OTHER: Sid = Sid::new(2);
     const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 
-    fn verdict(origin: Origin, sid: Option<Sid>, data: SenderData) -> Verdict {
-        Route::new(ADDRESS, origin).judge(MEMBER, Sender { sid, data })
-    }
-
     #[test]
-    fn a_hint_leads_only_to_the_expected_member_with_data() {
-        assert_eq!(
-            verdict(Origin::Hint, Some(MEMBER), SenderData::Compatible),
-            Verdict::Proven
-        );
-        for (sid, data, wrong_peer) in [
-            (Some(MEMBER), SenderData::Nothing, WrongPeer::Empty(ADDRESS)),
-            (Some(MEMBER), SenderData::Foreign, WrongPeer::Foreign(ADDRESS)),
-            (None, SenderData::Nothing, WrongPeer::Unidentified(ADDRESS)),
-        ] {
-            assert_eq!(verdict(Origin::Hint, sid, data), Verdict::Rejected(wrong_peer));
-        }
-    }
+    fn each_sender_gets_its_verdict_with_and_without_a_hint() {
+        use SenderData::{Compatible, Foreign, Nothing};
+        use Verdict::{Proven, Rejected, Unidentified};
 
-    #[test]
-    fn without_a_hint_only_another_member_is_rejected() {
-        for origin in [Origin::Name, Origin::Accepted] {
-            assert_eq!(verdict(origin, Some(MEMBER), SenderData::Nothing), Verdict::Proven);
-            assert_eq!(verdict(origin, Some(MEMBER), SenderData::Foreign), Verdict::Foreign);
-            assert_eq!(verdict(origin, None, SenderData::Nothing), Verdict::Unidentified);
+        let rejected_empty = Rejected(WrongPeer::Empty(ADDRESS));
+        let rejected_foreign = Rejected(WrongPeer::Foreign(ADDRESS));
+        let rejected_unidentified = Rejected(WrongPeer::Unidentified(ADDRESS));
+        let rejected_other = Rejected(WrongPeer::OtherMember {
+            address: ADDRESS,
+            member: OTHER,
+        });
+        // The sender's id and data, the verdict without a hint, and the verdict with one.
+        let table = [
+            (Some(MEMBER), Compatible, Proven, Proven),
+            (Some(MEMBER), Nothing, Proven, rejected_empty),
+            (Some(MEMBER), Foreign, Verdict::Foreign, rejected_foreign),
+            (None, Compatible, Unidentified, rejected_unidentified),
+            (None, Nothing, Unidentified, rejected_unidentified),
+            (None, Foreign, Verdict::Foreign, rejected_foreign),
+            (Some(OTHER), Compatible, rejected_other, rejected_other),
+            (Some(OTHER), Nothing, rejected_other, rejected_other),
+            (Some(OTHER), Foreign, rejected_other, rejected_other),
+        ];
 
-            let other = WrongPeer::OtherMember {
-                address: ADDRESS,
-                member: Sid::new(2),
-            };
-            assert_eq!(
-                verdict(origin, Some(Sid::new(2)), SenderData::Compatible),
-                Verdict::Rejected(other)
-            );
+        for (sid, data, without_hint, with_hint) in table {
+            let sender = Sender { sid, data };
+            let verdict = |origin| judge(origin, ADDRESS, MEMBER, sender);
+            assert_eq!(verdict(Origin::Accepted), without_hint, "{sender:?}");
+            assert_eq!(verdict(Origin::Name), without_hint, "{sender:?}");
+            assert_eq!(verdict(Origin::Hint), with_hint, "{sender:?}");
         }
     }
 }
