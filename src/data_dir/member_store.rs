@@ -361,12 +361,6 @@ where
         }
     }
 
-    /// Returns the zxid of the newest snapshot, or zero if there is none or the directory cannot be listed.
-    pub async fn newest_snapshot(&self) -> Zxid {
-        let snapshots = self.snapshots().await.unwrap_or_default();
-        Zxid::from_u64(snapshots.first().map_or(0, |newest| newest.seq))
-    }
-
     /// Returns the snapshots of the current generation, newest first.
     async fn snapshots(&self) -> io::Result<Vec<SnapshotEntry>> {
         let dir = self.paths.borrow().snapshots();

@@ -69,7 +69,6 @@ use crate::log::LogTasks;
 use crate::log::backup_retention::BackupRetention;
 use crate::log::backup_source::serve_log_ranges;
 use crate::log::backup_start::serve_starts;
-use crate::log::downgrade::leave_gapped_segments;
 use crate::log::pacer::{CommitPath, Pacer};
 use crate::log::scrub::Scrubber;
 use crate::log::wait::{RecentLoad, WaitRule};
@@ -342,9 +341,6 @@ impl<H: Host> ExecutorState<H> {
             CommitPath::OwnDisk
         };
         tasks.spawn(Pacer::new(H::limits().overlap_depth, commit_path));
-        if config::log_overlap(&context.added) == LogOverlap::Off {
-            runtime::spawn(leave_gapped_segments(Rc::clone(&store), Arc::clone(&context.shared))).detach();
-        }
 
         runtime::spawn(serve_log_ranges(Rc::clone(&store), context.backups.log.clone())).detach();
         let starts = context.backups.starts.clone();

@@ -18,7 +18,6 @@ pub mod backup_retention;
 pub mod backup_source;
 pub(crate) mod backup_start;
 mod commands;
-pub(crate) mod downgrade;
 pub(crate) mod file_watch;
 mod overlap;
 pub(crate) mod pacer;

@@ -33,7 +33,7 @@ impl<'a> Segment<'a> {
         (bytes.len() >= BLOCK && bytes.starts_with(b"ringklog")).then_some(Segment { bytes })
     }
 
-    /// Returns whether its format allows batches to overlap. Version 0.3.0 cannot read that format.
+    /// Returns whether its format allows batches to overlap.
     pub fn allows_overlap(self) -> bool {
         u32_at(self.bytes, segment::VERSION) == segment::VERSION_WITH_GAPS
     }

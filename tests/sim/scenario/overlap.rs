@@ -8,7 +8,7 @@ use super::request::{self, NO_WATCH, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
 use sim::disk::{Calls, FileKind, LATENCY_MAX};
 use sim::faults::{Crash, Fault};
-use sim::files::{Segment, zxid_in_name};
+use sim::files::zxid_in_name;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};
 
@@ -79,25 +79,6 @@ fn create_out_of_order(ensemble: &SimEnsemble, node: NodeId, [earlier, later]: [
         session.receive_reply().expect("it serves");
     }
     assert!(is_durable(ensemble, node, earlier));
-}
-
-/// Returns whether a restart of `node` reads a segment in the format that allows overlapping writes.
-fn needs_gapped_segment(ensemble: &SimEnsemble, node: NodeId) -> bool {
-    let snapshots = ensemble.files(node, "snapshot.");
-    let newest = snapshots.last().and_then(|path| path.file_name()?.to_str());
-    let snapshot = newest.and_then(zxid_in_name).unwrap_or(0);
-
-    for path in ensemble.files(node, "segment.").iter().rev() {
-        let bytes = ensemble.disk(node, |disk| disk.bytes(path)).expect("it exists");
-        let Some(segment) = Segment::open(&bytes) else { continue };
-        if segment.allows_overlap() {
-            return true;
-        }
-        if segment.previous_zxid() <= snapshot {
-            break;
-        }
-    }
-    false
 }
 
 fn cut_power(ensemble: &SimEnsemble, node: NodeId) {
@@ -274,7 +255,6 @@ fn overlap_can_be_switched_off_and_on_again() {
     for_seeds(SEEDS, |seed| {
         let mut server = start_overlapping(seed, 1);
         create_out_of_order(&server, 0, [EARLIER, LATER]);
-        assert!(needs_gapped_segment(&server, 0));
 
         server.terminate(0);
         server.add_config_line("ringkeeper.log.overlap=off");
@@ -282,7 +262,6 @@ fn overlap_can_be_switched_off_and_on_again() {
         server.create(0, "/without", b"");
         server.run_for(3 * SECOND);
         server.terminate(0);
-        assert!(!needs_gapped_segment(&server, 0));
 
         server.add_config_line("ringkeeper.log.overlap=on");
         server.restart(&[0]);

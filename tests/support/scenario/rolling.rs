@@ -38,11 +38,7 @@ pub fn run(run: &Run) {
             let previous = ensemble.member(index).kind();
             println!("  member {index}: {} -> {}", previous.label(), kind.label());
             let _step = StepTimer::begin("replaced");
-            if is_downgrade(run, ensemble.member(index).kind(), kind) {
-                prepare_way_back(&mut ensemble, index);
-            } else {
-                ensemble.terminate(index);
-            }
+            ensemble.terminate(index);
             ensemble.change_settings(index, |settings| settings.without(PASSWORDS));
             ensemble.replace(index, kind);
             load.wait_for_writes(WRITES);
@@ -83,18 +79,6 @@ fn retire_passwords(ensemble: &mut Ensemble, load: &Load, mut held: Session) -> 
         held = visit_all(ensemble, held);
     }
     held
-}
-
-/// Takes the manual's steps before a return to an earlier release, and stops the member.
-fn prepare_way_back(ensemble: &mut Ensemble, index: usize) {
-    const OVERLAP: &str = "ringkeeper.log.overlap";
-    ensemble.terminate(index);
-    ensemble.change_settings(index, |settings| settings.line(OVERLAP, "off"));
-    ensemble.restart(index);
-    ensemble.member(index).wait_for_log("version 0.3.0 can open this data");
-
-    ensemble.terminate(index);
-    ensemble.change_settings(index, |settings| settings.without(OVERLAP));
 }
 
 /// Moves the held session to every member in turn, and checks that its ephemeral znode exists there.
