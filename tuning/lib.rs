@@ -30,5 +30,5 @@ pub mod topology;
 
 pub use driver::{Driver, preferred_drivers};
 pub use layout::{Group, Layout, LayoutParseError};
-pub use placement::{Executor, Neighbors, Pin, Plan, PlanError, PlanOptions, Role, plan, serving_cores_max};
+pub use placement::{Executor, Neighbors, Pin, Plan, PlanError, PlanOptions, Role, plan};
 pub use topology::{Cpu, Machine};

@@ -232,7 +232,7 @@ pub enum PlanError {
     ServingCoresOutOfRange {
         /// The requested number.
         asked: usize,
-        /// The result of [`serving_cores_max`].
+        /// The largest number that the machine and the layout allow.
         max: usize,
         /// The number of usable CPUs.
         usable: usize,
@@ -326,7 +326,7 @@ fn describe_usable_cpus(machine: &Machine) -> String {
 }
 
 /// Returns the highest number of serving cores that [`plan`] accepts for this machine and layout.
-pub fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usize {
+fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usize {
     match &options.layout {
         Layout::Auto | Layout::Dedicated if machine.usable_cpus() >= DEDICATED_CPUS_MIN => {
             dedicated::serving_cores_max(machine, options)

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use config::auto_limits::Resources;
 use config::{ClientPorts, LocalSettings};
 use storage::{Disk, OsDisk};
-use tuning::Machine;
 use zab::election::ElectionSettings;
 use zab::settings::ZabLimits;
 
@@ -31,9 +30,6 @@ pub trait Host: 'static {
     /// # Errors
     /// A file cannot be written.
     fn rewrite_config(file: &Path, list: &str, ports: ClientPorts) -> io::Result<PathBuf>;
-
-    /// Returns the CPUs that the server may use.
-    fn cpus() -> Machine;
 
     /// Returns the memory and the volume that the server has now. It blocks.
     fn resources(local: &LocalSettings) -> Resources;
@@ -80,10 +76,6 @@ impl Host for OsHost {
 
     fn rewrite_config(file: &Path, list: &str, ports: ClientPorts) -> io::Result<PathBuf> {
         config::rewrite(file, list, ports)
-    }
-
-    fn cpus() -> Machine {
-        Machine::read()
     }
 
     fn resources(local: &LocalSettings) -> Resources {

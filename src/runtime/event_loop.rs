@@ -141,8 +141,7 @@ impl EventLoop {
         let mut main = pin!(main);
         let waker = self.scheduler.main_waker();
         let mut last_busy = Instant::now();
-        // The time of the previous iteration, if that did not sleep.
-        let mut polled_at = None;
+        let mut is_polling = false;
         loop {
             let is_main_woken = self.scheduler.take_main_wake_up();
             if is_main_woken && let Poll::Ready(output) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -153,15 +152,14 @@ impl EventLoop {
             let now = Instant::now();
             if tasks_run > 0 || is_main_woken {
                 last_busy = now;
-            } else if let Some(previous) = polled_at {
-                polling::count(now - previous);
+            } else if is_polling {
                 // Leave the core to a sibling hyperthread for a moment.
                 hint::spin_loop();
             }
 
             self.timers.fire(now);
             let may_sleep = now - last_busy >= self.spin && !polling::is_wanted(now);
-            polled_at = (!may_sleep).then_some(now);
+            is_polling = !may_sleep;
             self.poll(may_sleep);
             self.timers.fire(Instant::now());
             self.scheduler.collect_tasks();

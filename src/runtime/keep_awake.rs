@@ -15,10 +15,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// planned polling time. On other drivers this returns at once.
 pub async fn keep_glommio_awake() {
     while EventLoop::current().is_none() {
-        let began = Instant::now();
-        if polling::is_wanted(began) {
+        if polling::is_wanted(Instant::now()) {
             sleep(RESTART_INTERVAL).await;
-            polling::count(began.elapsed());
         } else {
             sleep(CHECK_INTERVAL).await;
         }

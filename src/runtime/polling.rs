@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 thread_local! {
     static SHARED: OnceCell<Arc<Deadline>> = const { OnceCell::new() };
     static OWN: Cell<Option<Instant>> = const { Cell::new(None) };
-    static TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// A time until which several executors poll. Moving it wakes none of them.
@@ -62,18 +61,8 @@ pub fn continue_until(deadline: Instant) {
     OWN.set(Some(deadline));
 }
 
-/// Returns for how long this executor has polled without work. On glommio it includes the work before a deadline.
-pub fn time() -> Duration {
-    TIME.get()
-}
-
 /// Returns whether a deadline keeps this executor from sleeping.
 pub(crate) fn is_wanted(now: Instant) -> bool {
     let is_shared_ahead = || SHARED.with(|shared| shared.get().is_some_and(|deadline| deadline.is_after(now)));
     OWN.get().is_some_and(|deadline| deadline > now) || is_shared_ahead()
-}
-
-/// Adds to [`time`].
-pub(crate) fn count(polled: Duration) {
-    TIME.set(TIME.get() + polled);
 }

@@ -17,7 +17,6 @@ mod member;
 pub(crate) mod polling;
 mod release;
 mod roles;
-pub mod saturation;
 mod shutdown;
 mod space_keeper;
 pub mod turn;

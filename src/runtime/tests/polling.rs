@@ -38,12 +38,9 @@ fn check_deadline(start_polling: fn(&Deadline)) {
             assert!(sleeps_in_pauses().await > 0, "{driver}");
 
             start_polling(&deadline);
-            let polled_before = polling::time();
-            while polling::time() < polled_before + Duration::from_millis(1) {
-                sleep(Duration::from_millis(1)).await;
-            }
-            // Page faults and locks can make any thread sleep.
-            assert!(sleeps_in_pauses().await < PAUSES / 2, "{driver}");
+            // Glommio notices a deadline late, and page faults and locks can make any thread sleep. An executor that
+            // never polls stays in this loop, which fails the test.
+            while sleeps_in_pauses().await >= PAUSES / 2 {}
         };
         fail_on_hang(move || {
             Executor::planned(&planned, &Layout::Auto, Some(driver))

@@ -25,7 +25,7 @@ use super::housekeeping::Housekeeping;
 use super::shutdown::DRAIN_PAUSE;
 use super::turn::Roles;
 use super::wiring::{FrontendEnds, RecoveredData, RecoveredMember, ReplicaEnds, ReplicaInlets};
-use super::{ExecutorState, barrier, compaction, frontend_tasks, member, saturation};
+use super::{ExecutorState, barrier, compaction, frontend_tasks, member};
 use crate::frontend::Frontend;
 use crate::frontend::connection::incoming::IncomingConnection;
 use crate::frontend::connection::tls::ClientTlsAcceptor;
@@ -258,7 +258,6 @@ impl<H: Host> ExecutorState<H> {
         runtime::spawn(frontend_tasks::apply_reloads(Rc::clone(roles), reloads)).detach();
         let orders = self.context.shared.shedding.orders[usize::from(number)].clone();
         runtime::spawn(frontend_tasks::serve_shed_orders(Rc::clone(roles), orders)).detach();
-        runtime::spawn(saturation::hint_when_saturated(Rc::clone(roles), H::cpus())).detach();
     }
 }
 

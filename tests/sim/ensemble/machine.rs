@@ -278,10 +278,6 @@ impl Host for SimHost {
         Ok(file.to_owned())
     }
 
-    fn cpus() -> tuning::Machine {
-        tuning::Machine::uniform(1)
-    }
-
     fn resources(_local: &LocalSettings) -> Resources {
         Resources {
             memory_bytes: 1 << 30,
