@@ -5,7 +5,7 @@
 //! Each new connection begins with the [proof](http::owner_proof) that this process may read the server's files,
 //! if it may.
 
-pub(crate) mod error;
+mod error;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+pub use self::error::NoResponse;
 use self::error::{ConnectionError, RequestError};
 
 const JSON: &str = "application/json";
@@ -47,6 +48,14 @@ pub struct Location {
     pub host: Box<str>,
     /// The name and value of a header that only this server has in its response to `/live`.
     pub marker: (&'static str, String),
+}
+
+/// A complete response of an admin port.
+pub struct AdminResponse {
+    /// The HTTP status, which may report an error.
+    pub status: StatusCode,
+    /// The whole body.
+    pub body: Bytes,
 }
 
 /// A client for one admin port. It reuses its connection while that stays open.
@@ -117,22 +126,39 @@ impl AdminClient {
     /// # Errors
     /// If the server is unreachable or does not speak HTTP. A closed connection is also an error, because a new
     /// connection might reach a different server.
-    pub async fn get(&mut self, path: &str, time_limit: Duration) -> Result<Response<Incoming>, String> {
+    pub async fn get(&mut self, path: &str, time_limit: Duration) -> Result<Response<Incoming>, NoResponse> {
         let sent = self.send(Request::get(path), Bytes::new(), time_limit).await;
-        sent.map_err(|error| error.to_string())
+        sent.map_err(|cause| NoResponse::new(&self.address, cause))
     }
 
     /// Sends a POST request and returns the response as soon as its headers arrive.
     ///
     /// # Errors
     /// See [`get`](AdminClient::get).
-    pub async fn post(&mut self, path: &str, body: Bytes, time_limit: Duration) -> Result<Response<Incoming>, String> {
+    pub async fn post(
+        &mut self,
+        path: &str,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Result<Response<Incoming>, NoResponse> {
         let sent = self.send(Request::post(path), body, time_limit).await;
-        sent.map_err(|error| error.to_string())
+        sent.map_err(|cause| NoResponse::new(&self.address, cause))
+    }
+
+    /// Reads the rest of a response into memory.
+    ///
+    /// # Errors
+    /// If the body is truncated, is too long, or times out.
+    pub async fn read(&self, response: Response<Incoming>) -> Result<AdminResponse, NoResponse> {
+        let status = response.status();
+        match read_in_time(response).await {
+            Ok(body) => Ok(AdminResponse { status, body }),
+            Err(error) => Err(NoResponse::new(&self.address, RequestError::OpenConnection(error))),
+        }
     }
 
     /// Sends a request, and fails if the response to a command shows that the port is not an admin port.
-    pub(crate) async fn send(
+    async fn send(
         &mut self,
         request: Builder,
         body: Bytes,
@@ -381,16 +407,8 @@ fn has_type(response: &Response<Incoming>, prefix: &str) -> bool {
     content_type.is_some_and(|value| value.as_bytes().starts_with(prefix.as_bytes()))
 }
 
-/// Reads the whole body of a response.
-///
-/// # Errors
-/// If the body is truncated, is too long, or times out.
-pub async fn read_body(response: Response<Incoming>) -> Result<Bytes, String> {
-    read_in_time(response).await.map_err(|error| error.to_string())
-}
-
 /// Reads the whole body of a response, within [`RESPONSE_TIMEOUT`] and [`BODY_LEN_MAX`].
-pub(crate) async fn read_in_time(response: Response<Incoming>) -> Result<Bytes, ConnectionError> {
+async fn read_in_time(response: Response<Incoming>) -> Result<Bytes, ConnectionError> {
     let body = timeout(RESPONSE_TIMEOUT, http::client::read_body(response, BODY_LEN_MAX)).await??;
     Ok(body)
 }

@@ -25,10 +25,9 @@
 //! `state` loads that state for a restore or for `browse`, and `verify` checks all states. `deletions` searches
 //! the log for deleted znodes.
 //!
-//! `admin_client` is the HTTP client for admin ports, and `admin_request` reads whole responses with it.
+//! `admin_client` is the HTTP client for admin ports.
 
 pub mod admin_client;
-pub mod admin_request;
 pub mod browse;
 mod catalog;
 mod continuity;

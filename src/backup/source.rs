@@ -15,7 +15,7 @@ use output::cause::with_cause;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use crate::admin_client::{AdminClient, RESPONSE_TIMEOUT, read_body};
+use crate::admin_client::{AdminClient, NoResponse, RESPONSE_TIMEOUT};
 use crate::start::{Since, StartState};
 
 /// Timeout while the server writes the requested snapshot.
@@ -41,7 +41,10 @@ const CREDENTIALS_HINT: &str = ". Run the command on the server's host as root o
 pub enum SourceError {
     /// The server is unreachable, or does not speak HTTP.
     #[error("the server does not respond: {0}")]
-    Away(String),
+    Away(NoResponse),
+    /// A body that is streamed to a file has ended early or stalled.
+    #[error("the server does not respond: {0}")]
+    Interrupted(String),
     /// Authentication or authorization failed.
     #[error("the server denied access: {0}{hint}", hint = Denial::parse(.0).hint())]
     Denied(String),
@@ -222,6 +225,12 @@ impl SourceServer {
         }
     }
 
+    /// Reads the whole body of a response.
+    async fn read_body(&self, response: Response<Incoming>) -> Result<Bytes, SourceError> {
+        let response = self.client.read(response).await.map_err(SourceError::Away)?;
+        Ok(response.body)
+    }
+
     /// Sends a GET request. Any status other than 200 becomes an error.
     async fn get(&mut self, path: &str, time_limit: Duration) -> Result<Response<Incoming>, SourceError> {
         let response = self.client.get(path, time_limit).await.map_err(SourceError::Away)?;
@@ -230,7 +239,7 @@ impl SourceServer {
             return Ok(response);
         }
         // If the body cannot be read, the status serves as the reason.
-        let message = reason(&read_body(response).await.unwrap_or_default(), status);
+        let message = reason(&self.read_body(response).await.unwrap_or_default(), status);
         if status == StatusCode::GONE {
             return Err(SourceError::Gone);
         }
@@ -273,7 +282,7 @@ impl SourceServer {
         let path = format!("{START_PATH}?{limit}&streaming=false&{}", self.retention());
         let response = self.get(&path, RESPONSE_TIMEOUT).await?;
         let start = start_state(&response)?;
-        read_body(response).await.map_err(SourceError::Away)?;
+        self.read_body(response).await?;
         Ok(start)
     }
 
@@ -324,7 +333,7 @@ impl SourceServer {
         let last = last_zxid(&response)?;
         self.epoch = header(&response, "epoch").and_then(|epoch| epoch.parse().ok());
         let synced_at_ms = header(&response, "synced_at").and_then(|time| time.parse().ok());
-        let file = read_body(response).await.map_err(SourceError::Away)?;
+        let file = self.read_body(response).await?;
         Ok(LogResponse {
             chunk: LogChunk { last, file },
             synced_at_ms,
@@ -334,7 +343,7 @@ impl SourceServer {
     /// Fails if the server reports that it has no leader. This weaker check is for servers that cannot sync on request.
     async fn check_serving(&mut self) -> Result<(), SourceError> {
         let response = self.get("/commands/isro", LOG_TIMEOUT).await?;
-        let body = read_body(response).await.map_err(SourceError::Away)?;
+        let body = self.read_body(response).await?;
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
         if fields["read_only"] == true || fields["error"].is_string() {
             return Err(SourceError::Refused(
@@ -350,9 +359,9 @@ async fn copy_body(mut body: Incoming, target: &mut impl Write) -> Result<(), So
     loop {
         let frame = timeout(RESPONSE_TIMEOUT, body.frame())
             .await
-            .map_err(|elapsed| SourceError::Away(elapsed.to_string()))?;
+            .map_err(|elapsed| SourceError::Interrupted(elapsed.to_string()))?;
         let Some(frame) = frame else { return Ok(()) };
-        let frame = frame.map_err(|error| SourceError::Away(with_cause(&error)))?;
+        let frame = frame.map_err(|error| SourceError::Interrupted(with_cause(&error)))?;
         if let Some(bytes) = frame.data_ref() {
             target.write_all(bytes).map_err(SourceError::Target)?;
         }

@@ -1,7 +1,7 @@
 //! The errors of the admin client, and the advice for those that TLS causes.
 
 use std::error::Error;
-use std::io;
+use std::{fmt, io};
 
 use client::connect_string::Address;
 use client::wrong_port::Diagnosis;
@@ -11,9 +11,36 @@ use tokio::task::JoinError;
 use tokio::time::error::Elapsed;
 use tokio_rustls::rustls::Error as TlsError;
 
+/// Why no complete response has arrived. The message begins with the server's address, and includes the cause.
+#[derive(Debug, thiserror::Error)]
+pub struct NoResponse {
+    address: String,
+    cause: Box<RequestError>,
+}
+
+impl NoResponse {
+    pub(super) fn new(address: &str, cause: RequestError) -> NoResponse {
+        NoResponse {
+            address: address.to_owned(),
+            cause: Box::new(cause),
+        }
+    }
+}
+
+impl fmt::Display for NoResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let NoResponse { address, cause } = self;
+        if cause.names_address() {
+            write!(f, "{cause}")
+        } else {
+            write!(f, "{address}: {cause}")
+        }
+    }
+}
+
 /// Why a request to an admin port failed. The messages include their causes.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RequestError {
+pub(super) enum RequestError {
     #[error(
         "{address}: {}; check that the server runs, and that this is its admin port (admin.serverPort)",
         with_cause(.cause)
@@ -50,7 +77,7 @@ pub(crate) enum RequestError {
 
 impl RequestError {
     /// Returns whether the message begins with the server's address.
-    pub(crate) fn names_address(&self) -> bool {
+    fn names_address(&self) -> bool {
         match self {
             RequestError::Unreachable { .. }
             | RequestError::NotLocated { .. }
@@ -65,7 +92,7 @@ impl RequestError {
 
 /// Why an exchange on one connection failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectionError {
+pub(super) enum ConnectionError {
     #[error("{}", with_cause(.0))]
     Socket(io::Error),
     #[error(transparent)]
@@ -138,6 +165,18 @@ mod tests {
 
     fn tls(error: TlsError) -> io::Error {
         io::Error::new(io::ErrorKind::InvalidData, error)
+    }
+
+    #[test]
+    fn a_message_has_the_address_once() {
+        let message = |cause| NoResponse::new("member 1", cause).to_string();
+        assert_eq!(message(RequestError::Closed), "member 1: the connection was closed");
+
+        let with_address = RequestError::NotLocated {
+            address: "member 1".to_owned(),
+            message: "not found".to_owned(),
+        };
+        assert_eq!(message(with_address), "member 1: not found");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use admin::own_address;
-use backup::admin_client::{AdminClient, RESPONSE_TIMEOUT, read_body};
+use backup::admin_client::{AdminClient, RESPONSE_TIMEOUT};
 use clap::Args;
 use client::connect_string::Address;
 use client::four_letter::send_command;
@@ -219,18 +219,20 @@ fn fetch_admin(address: SocketAddr, path: &str, credentials: &Credentials) -> St
         Err(error) => return failed(&error),
     };
 
-    let body = runtime.block_on(async {
-        let mut port = AdminClient::new(&address.to_string());
-        if let Some(auth) = &credentials.0 {
-            let header = HeaderValue::from_bytes(authorization(Some(auth)).as_bytes());
-            let header = header.map_err(|_| "the credentials contain a control character")?;
-            port = port.with_authorization(header);
-        }
+    let mut port = AdminClient::new(&address.to_string());
+    if let Some(auth) = &credentials.0 {
+        let Ok(header) = HeaderValue::from_bytes(authorization(Some(auth)).as_bytes()) else {
+            return failed(&"the credentials contain a control character");
+        };
+        port = port.with_authorization(header);
+    }
+
+    let response = runtime.block_on(async move {
         let response = port.get(path, RESPONSE_TIMEOUT).await?;
-        read_body(response).await
+        port.read(response).await
     });
-    match body {
-        Ok(body) => String::from_utf8_lossy(&body).into_owned(),
+    match response {
+        Ok(response) => String::from_utf8_lossy(&response.body).into_owned(),
         Err(error) => failed(&error),
     }
 }

@@ -4,8 +4,7 @@ use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use backup::admin_client::AdminClient;
-use backup::admin_request::{self, AdminResponse, NoResponse};
+use backup::admin_client::{AdminClient, AdminResponse, NoResponse};
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use serde::Serialize;
@@ -64,7 +63,8 @@ impl AdminPort {
     pub async fn get<R: DeserializeOwned>(&mut self, command: &str) -> Result<R, AdminError> {
         self.forget_closed_connection();
         let path = format!("/commands/{command}");
-        let response = admin_request::get(&mut self.client, &path, RESPONSE_TIMEOUT).await?;
+        let response = self.client.get(&path, RESPONSE_TIMEOUT).await?;
+        let response = self.client.read(response).await?;
         self.decode(command, response)
     }
 
@@ -73,7 +73,8 @@ impl AdminPort {
         self.forget_closed_connection();
         let body = serde_json::to_vec(&body).expect("requests consist of numbers and flags");
         let path = format!("/commands/{command}");
-        let response = admin_request::post(&mut self.client, &path, body.into(), RESPONSE_TIMEOUT).await?;
+        let response = self.client.post(&path, body.into(), RESPONSE_TIMEOUT).await?;
+        let response = self.client.read(response).await?;
         self.decode(command, response)
     }
 
