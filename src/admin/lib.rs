@@ -48,9 +48,6 @@ use runtime::request_channel::RequestChannel;
 use shared::Shared;
 use shared::channels::{BackupChannels, NodeQuery, NodeView};
 use status::command::FourLetterCommand;
-// An earlier path of the module, which must keep compiling.
-#[doc(hidden)]
-pub use status::identity;
 use status::status_report::StatusReport;
 use tokio::time::{sleep, timeout};
 use tree::code::Code;

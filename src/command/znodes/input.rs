@@ -3,20 +3,16 @@
 //! Invariant: a command that sends lines reports how many it has sent if it ends before its input does.
 
 use std::fs::File;
-use std::future::poll_fn;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::ExitCode;
-use std::thread;
 
 use clap::Args;
 use client::error::ClientError;
 use client::handle::Client;
-use futures_channel::mpsc;
 use futures_lite::future;
-use runtime::task_limit::explain_thread;
 
 use super::line_stream::{Batches, INPUT_LEN_MAX, LineStream};
 use crate::error::{CommandError, report_exit};
@@ -25,8 +21,6 @@ use crate::options::client::ClientArguments;
 
 /// The file name that stands for stdin.
 const STDIN: &str = "-";
-/// Maximum number of lines that are read ahead of the consumer.
-const LINES_MAX: usize = 100;
 
 /// The exit code if sending fails. `--lines` runs as a [`Job`], but exits with the same code as other input.
 const SEND_FAILED: u8 = 1;
@@ -214,24 +208,4 @@ pub(crate) fn read_error(path: &Path, error: &io::Error) -> CommandError {
         path.to_string_lossy()
     };
     format!("cannot read {name}: {error}").into()
-}
-
-/// Returns the lines of stdin as an async stream, up to the first that is not UTF-8. No command uses it, but its path
-/// must keep compiling.
-#[doc(hidden)]
-pub fn lines() -> io::Result<mpsc::Receiver<String>> {
-    let (mut sender, receiver) = mpsc::channel(LINES_MAX);
-    let read = move || {
-        for line in io::stdin().lines().map_while(Result::ok) {
-            let has_room = future::block_on(poll_fn(|context| sender.poll_ready(context))).is_ok();
-            if !has_room || sender.start_send(line).is_err() {
-                return;
-            }
-        }
-    };
-    thread::Builder::new()
-        .name("lines".to_owned())
-        .spawn(read)
-        .map(|_| receiver)
-        .map_err(explain_thread)
 }
