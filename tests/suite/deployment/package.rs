@@ -427,11 +427,15 @@ fn shell_scripts_pass_shellcheck() {
         "tests/portable",
         "tests/portable-guest",
         "tests/previous-release",
+        "tests/qemu/guest.sh",
+        "tests/qemu/host.sh",
         ".ci/run",
         "tests/clients/tls_matrix.sh",
     ]
     .map(|name| repository.join(name));
-    run(needs::program("shellcheck").args(package).args(others), LIMIT).expect_success("shellcheck");
+    let mut shellcheck = needs::program("shellcheck");
+    shellcheck.arg("--external-sources").args(package).args(others);
+    run(&mut shellcheck, LIMIT).expect_success("shellcheck");
 }
 
 #[test]
