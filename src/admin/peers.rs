@@ -33,7 +33,7 @@ const MNTR_LEN_MAX: u64 = 4 << 20;
 /// leader, returns the list from the configuration.
 pub(super) fn ensemble(config: &Config, report: &StatusReport) -> Option<EnsembleConfig> {
     let text = match &config.membership {
-        Some(membership) if report.membership.is_empty() => membership.text().into(),
+        Some(membership) if report.membership.is_empty() => membership.text_without_secure_clients().into(),
         _ => String::from_utf8_lossy(&report.membership),
     };
     EnsembleConfig::parse(&text).ok()

@@ -14,6 +14,15 @@ pub struct AdminTlsSettings {
     pub stores: TlsStores,
 }
 
+/// The metrics port for HTTPS.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MetricsHttps {
+    /// `metricsProvider.httpHost` and `metricsProvider.httpsPort`.
+    pub address: SocketAddr,
+    /// `metricsProvider.ssl.*`.
+    pub stores: TlsStores,
+}
+
 /// Settings of the admin and metrics HTTP ports.
 #[derive(Clone, PartialEq, Debug)]
 pub struct AdminSettings {
@@ -32,6 +41,8 @@ pub struct AdminSettings {
     /// `metricsProvider.httpHost` and `metricsProvider.httpPort`: the address for metrics and health checks only. It is
     /// opened only with the Prometheus provider, and accepts plain HTTP. Default 0.0.0.0:7000.
     pub metrics: Option<SocketAddr>,
+    /// The metrics port for HTTPS. `None` if it is not configured, which is the default, or if its stores are unusable.
+    pub metrics_https: Option<MetricsHttps>,
     /// `admin.commandURL`: the URL prefix for commands. Default `/commands`.
     pub command_url: Box<str>,
     /// `ringkeeper.page.writable`: allows changing znodes from the web page, subject to their ACLs. Default false.

@@ -38,6 +38,8 @@ pub struct Auth {
     /// `letAnySaslUserDoX`: an ACL entry with this id matches every client that has authenticated with SASL. Default
     /// none.
     pub any_sasl_user: Option<Arc<str>>,
+    /// Whether `ringkeeper.sessionPasswords` is `secret`, which is the default.
+    pub allows_secret_passwords: bool,
     /// SASL authentication of clients.
     pub sasl: Sasl,
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use rustix::fs::statvfs;
 use tuning::{Plan, Role};
 
-use crate::{AddedSettings, Config, LocalSettings, Purge};
+use crate::{Config, LocalSettings, Purge};
 
 /// The share of the available memory that the trees, the watches, the connections and recent results may use together.
 const MEMORY_PERCENT: u64 = 70;
@@ -108,16 +108,13 @@ impl Copies {
 
 impl Limits {
     /// Resolves the settings for a host with these resources.
-    pub fn new(config: &Config, added: &AddedSettings, copies: Copies, resources: Resources) -> Limits {
+    pub fn new(config: &Config, copies: Copies, resources: Resources) -> Limits {
         let local = &config.local;
-        let settings = added.limits;
+        let settings = local.limits;
         let memory_bytes = resources.memory_bytes;
 
-        // The limit counts as automatic only if the field still has the value that `auto` was resolved to. A program
-        // that embeds the server may have changed the field after loading the configuration.
-        let is_connection_auto = settings.auto_connection_mib == Some(local.connection_memory_mib);
         let configured_mib = u64::from(local.connection_memory_mib);
-        let (connection_mib, reserved_mib) = if is_connection_auto {
+        let (connection_mib, reserved_mib) = if local.is_connection_memory_auto {
             let limit_mib = auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes);
             // Connections get the full limit, but only the usual share is subtracted from the memory for the data. The
             // extra room for a large `jute.maxbuffer` may never be used.
@@ -187,18 +184,6 @@ impl WatchLimit {
     }
 }
 
-impl LocalSettings {
-    /// Returns the memory for one copy of the tree in bytes, on a server with these numbers of frontends and trees.
-    ///
-    /// The result assumes that connections use their whole memory limit. `ringkeeper.dataMemoryMb=auto` can differ from
-    /// it: that limit is lower on a small volume, and higher with a large `jute.maxbuffer`.
-    pub fn auto_data_limit_bytes(&self, frontends: usize, trees: usize) -> u64 {
-        let memory_bytes = tuning::cgroup::memory_bytes();
-        let shared_mib = shared_mib(self, memory_bytes, self.connection_memory_mib.into(), frontends as u64);
-        (shared_mib / trees as u64).max(DATA_MIN_MIB) << 20
-    }
-}
-
 /// Returns what `ringkeeper.connectionMemoryMb=auto` stands for.
 pub(crate) fn auto_connection_mib(memory_bytes: u64, request_len_max: u32) -> u64 {
     usual_auto_connection_mib(memory_bytes).max(connection_mib_min(request_len_max))
@@ -258,8 +243,7 @@ mod tests {
     fn limits(defines: &[&str], copies: Copies, resources: Resources) -> Limits {
         let defines: Vec<Define> = defines.iter().map(|define| Define::parse(define)).collect();
         let loaded = load(None, &defines).unwrap();
-        let added = AddedSettings::new(&loaded.effective);
-        Limits::new(&loaded.config, &added, copies, resources)
+        Limits::new(&loaded.config, copies, resources)
     }
 
     #[test]

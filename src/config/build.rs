@@ -6,11 +6,15 @@
 
 use std::mem;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use crate::limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
+use proto::keeper::Extensions;
+
+use crate::limits::{
+    ConnectionThrottle, Containers, LargeRequests, LimitSettings, MultiReadLimits, RequestThrottle, Whitelist,
+};
 use crate::settings::Settings;
-use crate::storage::{LogStrategy, Purge, Retention, Scrub, Storage};
-use crate::value::MS_PER_HOUR;
+use crate::storage::{LogOverlap, LogStrategy, Purge, Retention, Scrub, Storage};
 use crate::{Audit, Config, EnsembleSettings, LocalSettings, Membership, members};
 
 mod admin;
@@ -19,7 +23,7 @@ mod client_port;
 mod member_login;
 mod membership;
 mod memory;
-pub(super) mod metrics_port;
+mod metrics_port;
 mod proxy_protocol;
 mod sasl;
 mod secure_port;
@@ -76,16 +80,18 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id_text: Op
         global_outstanding_limit: settings.u32("globalOutstandingLimit"),
         slow_request_ms: settings.u32("ringkeeper.slowRequestMs"),
         rebalance_rate: settings.u32("ringkeeper.rebalanceRate"),
+        leader_priority: settings.int("ringkeeper.leaderPriority"),
         audit: audit(settings),
         connection_memory_mib: memory::connection_memory_mib(settings),
+        is_connection_memory_auto: memory::is_connection_memory_auto(settings),
+        limits: limits(settings),
         result_buffer_mib: settings.u32("ringkeeper.resultBufferMb"),
         request_throttle: request_throttle(settings),
-        large_requests: LargeRequests {
-            threshold_bytes: settings.int_over_zero("largeRequestThreshold"),
-            max_bytes: settings.u32("largeRequestMaxBytes"),
-        },
+        large_requests: large_requests(settings),
+        multi_read: multi_read(settings),
         connection_throttle: connection_throttle(settings),
         whitelist: whitelist(settings),
+        keeper_extensions: keeper_extensions(settings),
         read_only_mode: settings.bool("readonlymode.enabled"),
         admin: admin::build(settings),
         tls,
@@ -245,6 +251,30 @@ fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
+fn limits(settings: &Settings) -> LimitSettings {
+    let data_mib: Option<u64> = settings.int_if_set("ringkeeper.dataMemoryMb");
+    LimitSettings {
+        data_bytes: data_mib.map(|mib| mib << 20),
+        watch_mib: settings.int_if_set("ringkeeper.watchMemoryMb"),
+        sessions: settings.int_if_set("ringkeeper.maxSessions"),
+        ephemerals: settings.int_if_set("ringkeeper.maxEphemeralsPerSession"),
+    }
+}
+
+fn large_requests(settings: &Settings) -> LargeRequests {
+    LargeRequests {
+        threshold_bytes: settings.int_over_zero("largeRequestThreshold"),
+        max_bytes: settings.u32("largeRequestMaxBytes"),
+    }
+}
+
+fn multi_read(settings: &Settings) -> MultiReadLimits {
+    MultiReadLimits {
+        reads: settings.int_over_zero("multiRead.maxOps"),
+        bytes: settings.int_over_zero("multiRead.maxResponseBytes"),
+    }
+}
+
 fn request_throttle(settings: &Settings) -> RequestThrottle {
     RequestThrottle {
         max_requests: settings.int_over_zero("request_throttle_max_requests"),
@@ -304,6 +334,15 @@ fn whitelist(settings: &mut Settings) -> Whitelist {
     Whitelist::Only(commands)
 }
 
+fn keeper_extensions(settings: &Settings) -> Extensions {
+    match &*settings.text("ringkeeper.keeperExtensions") {
+        "off" => Extensions::Off,
+        "reads" => Extensions::Reads,
+        "all" => Extensions::All,
+        other => unreachable!("{other} is not an allowed value of the key"),
+    }
+}
+
 fn log_strategy(settings: &Settings) -> LogStrategy {
     match &*settings.text("ringkeeper.log.strategy") {
         "auto" => LogStrategy::Auto,
@@ -312,6 +351,15 @@ fn log_strategy(settings: &Settings) -> LogStrategy {
         "direct" => LogStrategy::Direct,
         "direct-dsync" => LogStrategy::DirectDsync,
         "mapped" => LogStrategy::Mapped,
+        other => unreachable!("{other} is not an allowed value of the key"),
+    }
+}
+
+fn log_overlap(settings: &Settings) -> LogOverlap {
+    match &*settings.text("ringkeeper.log.overlap") {
+        "auto" => LogOverlap::Auto,
+        "on" => LogOverlap::On,
+        "off" => LogOverlap::Off,
         other => unreachable!("{other} is not an allowed value of the key"),
     }
 }
@@ -325,6 +373,7 @@ fn storage(settings: &mut Settings) -> Storage {
         create_directories: settings.bool("datadir.autocreate"),
         create_database: settings.bool("db.autocreate"),
         strategy: log_strategy(settings),
+        overlap: log_overlap(settings),
         segment_size_kib: segment::size_kib(settings),
         backup_log_max_mib: settings.u32("ringkeeper.backup.retainLogMb"),
         scrub: Scrub {
@@ -363,6 +412,6 @@ fn purge(settings: &mut Settings) -> Purge {
             );
             Purge::Never
         }
-        Some(ms) => Purge::Hours(u32::try_from(ms / MS_PER_HOUR).unwrap_or(u32::MAX)),
+        Some(ms) => Purge::Interval(Duration::from_millis(ms.unsigned_abs())),
     }
 }

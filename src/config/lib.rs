@@ -8,14 +8,14 @@
 //! its range. Applying a new configuration to a running server is the job of `process::reload`.
 //!
 //! `EnsembleSettings` holds the settings on which all members must agree, and `LocalSettings` those that may differ
-//! between them. These types are part of the stable API and cannot get new fields, so newer settings are in
-//! [`AddedSettings`]. Both are filled from the table in `keys`, which has every type, bound and default.
+//! between them. Both are filled from the table in `keys`, which has every type, bound and default.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use proto::keeper::Extensions;
+
 mod access;
-mod added;
 mod admin;
 mod audit;
 mod auth;
@@ -32,32 +32,27 @@ mod membership;
 mod origin;
 mod proxy_protocol;
 mod rewrite;
-mod secure_clients;
 mod settings;
 mod storage;
 mod tls;
 mod value;
 
-pub use added::{
-    AddedSettings, EarlyCommit, LogOverlap, MultiReadLimits, bootstrap_needs_all, early_commit, keeper_extensions,
-    log_overlap, multi_read_limits, purge_interval,
-};
-pub use admin::{AdminSettings, AdminTlsSettings};
+pub use admin::{AdminSettings, AdminTlsSettings, MetricsHttps};
 pub use audit::Audit;
 pub use auth::{
     Auth, DigestAlgorithm, MemberLogin, MemberLoginMethod, MemberTicket, MemberVerifier, Sasl, Secret, TicketVerifier,
 };
-pub use build::metrics_port::{MetricsHttps, metrics_https};
 pub use keys::listing;
-pub use limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
+pub use limits::{
+    ConnectionThrottle, Containers, LargeRequests, LimitSettings, MultiReadLimits, RequestThrottle, Whitelist,
+};
 pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, load_texts, without_secrets};
-pub use membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
+pub use membership::{EarlyCommit, ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
 pub use origin::{ConfigDiagnostic, Origin};
 pub use proxy_protocol::ProxyProtocol;
 pub use rewrite::{ClientPort, ClientPorts, rewrite};
-pub use secure_clients::member_list_text;
 pub use settings::{Define, EffectiveSetting};
-pub use storage::{LogStrategy, Purge, Retention, Scrub, Storage};
+pub use storage::{LogOverlap, LogStrategy, Purge, Retention, Scrub, Storage};
 pub use tls::{ClientTls, MemberTls, ReverseDns, Revocation, StoreFileBytes, TlsStores};
 
 /// The complete, validated configuration of a server.
@@ -149,12 +144,19 @@ pub struct LocalSettings {
     /// `ringkeeper.rebalanceRate`: the most connections per second that a member closes while it has more than its
     /// share. Default 0 (disabled), because clients notice the disconnection.
     pub rebalance_rate: u32,
+    /// `ringkeeper.leaderPriority`: a leader hands over to a voter with a higher one. Default 1; at most 100.
+    pub leader_priority: u8,
     /// `audit.enable`: logs each change and the client that made it. Default `None` (disabled).
     pub audit: Option<Audit>,
     /// `ringkeeper.connectionMemoryMb`: the memory limit for all connections together, in MiB. It covers received
     /// bytes, queued requests, and unsent replies and notifications. The default (`auto`) is an eighth of the memory
     /// available to the process, but at least 64 MiB and at least eight times `jute.maxbuffer`.
     pub connection_memory_mib: u32,
+    /// Whether `ringkeeper.connectionMemoryMb` is `auto`. The limit then follows the available memory, and
+    /// `connection_memory_mib` is only its value at the start.
+    pub(crate) is_connection_memory_auto: bool,
+    /// The limits on the data, watches, sessions and ephemeral znodes.
+    pub limits: LimitSettings,
     /// `ringkeeper.resultBufferMb`: the memory in which each frontend keeps the outcomes of recent transactions once a
     /// proxy has connected, in MiB; 0 disables it. Default 32, which holds about 150,000 small writes.
     pub result_buffer_mib: u32,
@@ -162,10 +164,14 @@ pub struct LocalSettings {
     pub request_throttle: RequestThrottle,
     /// `largeRequest*`.
     pub large_requests: LargeRequests,
+    /// `multiRead.*`.
+    pub multi_read: MultiReadLimits,
     /// `connection_throttle_*`.
     pub connection_throttle: ConnectionThrottle,
     /// `4lw.commands.whitelist`: the four-letter commands that are allowed.
     pub whitelist: Whitelist,
+    /// `ringkeeper.keeperExtensions`: which of ClickHouse Keeper's extensions are offered. Default `reads`.
+    pub keeper_extensions: Extensions,
     /// `readonlymode.enabled`: a member without a leader serves read-only clients. Default false. On a standalone
     /// server its only effect is to allow `isro`.
     pub read_only_mode: bool,

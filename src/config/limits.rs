@@ -1,4 +1,28 @@
-//! Limits on client load: throttles, large requests, container cleanup and the allowed four-letter commands.
+//! Limits on client load: memory, sessions, throttles, large requests, container cleanup and the allowed four-letter
+//! commands.
+
+/// The limits that a reload can change, and that are `auto` by default. In each field `None` is `auto`, and 0 means no
+/// limit. [`Limits`](crate::auto_limits::Limits) resolves them for a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LimitSettings {
+    /// `ringkeeper.dataMemoryMb`: the limit for one copy of the tree, in bytes.
+    pub data_bytes: Option<u64>,
+    /// `ringkeeper.watchMemoryMb`: the limit for all watches, in MiB.
+    pub(crate) watch_mib: Option<u64>,
+    /// `ringkeeper.maxSessions`.
+    pub(crate) sessions: Option<u64>,
+    /// `ringkeeper.maxEphemeralsPerSession`.
+    pub(crate) ephemerals: Option<u64>,
+}
+
+/// The limits of one multiRead. `None` (0 or less, the default) means no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MultiReadLimits {
+    /// `multiRead.maxOps`: the number of reads.
+    pub reads: Option<u64>,
+    /// `multiRead.maxResponseBytes`: the total length of the data and the child names.
+    pub bytes: Option<u64>,
+}
 
 /// The cleanup of container and TTL znodes. In ZooKeeper these are JVM properties without a prefix, so only `-D` sets
 /// them.

@@ -10,7 +10,7 @@ use ids::Sid;
 use user_file::properties;
 
 use crate::keys;
-use crate::membership::Member;
+use crate::membership::{ClientAddress, Member};
 use crate::origin::{ConfigDiagnostic, Origin};
 use crate::settings::{FamilyLine, Settings};
 
@@ -20,16 +20,11 @@ const WEIGHT_MAX: u64 = 1 << 40;
 /// The key prefixes of the server list.
 pub(super) const FAMILIES: [&str; 3] = ["server.", "group.", "weight."];
 
-/// The host, which is `None` for all interfaces, and the port on which a member accepts clients.
-pub(super) type ClientAddress = (Option<Box<str>>, u16);
-
 /// One `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ServerLine {
     /// The member that the line describes.
     pub member: Member,
-    /// The address for TLS clients, if the line has one.
-    pub secure_client: Option<ClientAddress>,
     /// Whether the line has more than one address.
     pub has_more_addresses: bool,
     /// Where the line is.
@@ -205,11 +200,11 @@ pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLin
         quorum_port: first.quorum_port,
         election_port: first.election_port,
         client,
+        secure_client,
     };
 
     Ok(ServerLine {
         member,
-        secure_client,
         has_more_addresses,
         origin: origin.clone(),
     })

@@ -7,7 +7,6 @@
 //!
 //! Host names are stored unresolved. They are resolved again for each connection, as in ZooKeeper.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use ids::Sid;
@@ -66,6 +65,8 @@ pub struct Membership {
     pub diff_syncs_max: u32,
     /// `observer.reconnectDelayMs`: the maximum delay before an observer connects to a known leader, in ms. Default 0.
     pub observer_reconnect_ms: u32,
+    /// `observerMasterPort`: the port on which a voter accepts ZooKeeper observers. Default `None`.
+    pub observer_master_port: Option<u16>,
     /// `testingonly.initialZxid`: the zxid counter at the start of each epoch, for testing rollover. Default 0.
     pub first_counter: u32,
     /// `jute.maxbuffer` plus `jute.maxbuffer.extrasize`: the maximum data length of a packet between members, in bytes.
@@ -76,6 +77,11 @@ pub struct Membership {
     /// `ringkeeper.suspectAfterMs`: a Ringkeeper member treats another as failed after this much silence, in ms.
     /// Default 500; at least three heartbeats.
     pub suspect_after_ms: u32,
+    /// `ringkeeper.bootstrapNeedsAll`: members without data create a new ensemble only once every voter has answered.
+    /// Default true.
+    pub bootstrap_needs_all: bool,
+    /// `ringkeeper.earlyCommit`: whether this member, as the leader, lets followers commit early.
+    pub early_commit: EarlyCommit,
 }
 
 /// One member of the server list.
@@ -91,9 +97,14 @@ pub struct Member {
     pub quorum_port: u16,
     /// The port for elections, which is always open.
     pub election_port: u16,
-    /// The client address, if the line has one: the host (`None` for all interfaces) and the port.
-    pub client: Option<(Option<Box<str>>, u16)>,
+    /// The address for plaintext clients, if the line has one.
+    pub client: Option<ClientAddress>,
+    /// The address for TLS clients, if the line has one.
+    pub(crate) secure_client: Option<ClientAddress>,
 }
+
+/// The host, which is `None` for all interfaces, and the port on which a member accepts clients.
+pub(crate) type ClientAddress = (Option<Box<str>>, u16);
 
 /// The rule for which sets of voters form a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,6 +132,17 @@ pub enum LocalSessions {
     Always,
     /// New sessions are local, and become global when they create their first ephemeral znode.
     UntilEphemeral,
+}
+
+/// When followers commit early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EarlyCommit {
+    /// `auto`: unless clients are likely to notice. This is the default.
+    Auto,
+    /// `on`: whenever that is safe.
+    On,
+    /// `off`: followers wait for the leader's commit.
+    Off,
 }
 
 /// How a member listens for other members.
@@ -172,18 +194,18 @@ impl Membership {
     /// Formats the list as members exchange it and as /zookeeper/config stores it: with the version, and without a
     /// trailing newline.
     pub fn text(&self) -> String {
-        self.text_with(&BTreeMap::new())
+        self.format(Member::line)
     }
 
-    /// Like [`text`](Membership::text), with the members' secure client addresses.
-    pub(crate) fn text_with(&self, secure_clients: &BTreeMap<Sid, (Option<Box<str>>, u16)>) -> String {
+    /// Like [`text`](Membership::text), without the addresses for TLS clients.
+    pub fn text_without_secure_clients(&self) -> String {
+        self.format(Member::line_without_secure_client)
+    }
+
+    fn format(&self, line: fn(&Member) -> String) -> String {
         let mut text = String::new();
         for member in &self.members {
-            text.push_str(&member.line());
-            if let Some((host, port)) = secure_clients.get(&member.sid) {
-                text.push_str(if member.client.is_some() { ";" } else { ";;" });
-                text.push_str(&client_address(host.as_deref(), *port));
-            }
+            text.push_str(&line(member));
             text.push('\n');
         }
         if let Quorum::Groups { groups, weights } = &self.quorum {
@@ -202,7 +224,16 @@ impl Membership {
 
 impl Member {
     /// Formats the member's `server.N=...` line, with all defaults written out.
-    pub fn line(&self) -> String {
+    fn line(&self) -> String {
+        let mut line = self.line_without_secure_client();
+        if let Some((host, port)) = &self.secure_client {
+            line.push_str(if self.client.is_some() { ";" } else { ";;" });
+            line.push_str(&client_address(host.as_deref(), *port));
+        }
+        line
+    }
+
+    fn line_without_secure_client(&self) -> String {
         let role = if self.is_observer { "observer" } else { "participant" };
         let host = bracketed(&self.host);
         let quorum = self.quorum_port;

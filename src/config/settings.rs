@@ -83,32 +83,6 @@ struct Resolved {
 }
 
 impl Settings {
-    /// Restores the values from a list of effective settings, and validates each again. Invalid entries are skipped.
-    /// Secrets are skipped too, because the list hides their values.
-    ///
-    /// The list includes defaults, so only [`origin`](Settings::origin) shows whether a value was configured.
-    pub fn from_effective(effective: &[EffectiveSetting]) -> Settings {
-        let mut settings = Settings::default();
-        for entry in effective {
-            let Some(key) = keys::find(&entry.key) else { continue };
-            if key.kind == ValueKind::Secret || settings.is_set(&entry.key) {
-                continue;
-            }
-            let value = match value::parse(key, &entry.value) {
-                Ok(Value::Raised { used, .. }) => Value::Int(used),
-                Ok(value) => value,
-                Err(_) => continue,
-            };
-            let setting = Setting {
-                text: entry.value.clone(),
-                value,
-                origin: entry.origin.clone(),
-            };
-            settings.set.insert(entry.key.clone(), setting);
-        }
-        settings
-    }
-
     /// Adds a server list line from the dynamicConfigFile.
     pub fn add_server_list_line(&mut self, name: &str, text: &str, origin: Origin) {
         let setting = Setting {
@@ -293,6 +267,13 @@ impl Settings {
             text += &format!("; did you misspell it as {} ({origin})?", unknown.escape_debug());
         }
         self.problem(name, text);
+    }
+
+    /// Runs `check`, and returns the problems that it finds instead of recording them.
+    pub fn catch_problems<T>(&mut self, check: impl FnOnce(&mut Settings) -> T) -> (T, Vec<ConfigDiagnostic>) {
+        let earlier_count = self.problems.len();
+        let result = check(self);
+        (result, self.problems.split_off(earlier_count))
     }
 
     /// Adds a warning about `name`, located where it was set.

@@ -1,5 +1,7 @@
 //! Settings for the transaction log, snapshots and their retention.
 
+use std::time::Duration;
+
 /// Settings for the transaction log and snapshots.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Storage {
@@ -21,6 +23,8 @@ pub struct Storage {
     pub create_database: bool,
     /// `ringkeeper.log.strategy`: how appends reach the disk.
     pub strategy: LogStrategy,
+    /// `ringkeeper.log.overlap`: whether several writes of the log may be in flight.
+    pub overlap: LogOverlap,
     /// `ringkeeper.log.segmentSizeKb`: the size of a preallocated log segment, in KiB, from 1024 to 4,194,304. The
     /// default is 65,536 (64 MiB, like ZooKeeper's preAllocSize), or 1/32 of a volume smaller than 2 GiB. A request
     /// that does not fit gets its own segment.
@@ -61,6 +65,17 @@ pub enum LogStrategy {
     Mapped,
 }
 
+/// Whether the writes of the log may overlap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogOverlap {
+    /// `auto`: writes overlap where that helps, unless the log is never purged. This is the default.
+    Auto,
+    /// `on`: writes overlap where that helps.
+    On,
+    /// `off`: one write is in flight at a time, and new segments have format 1.
+    Off,
+}
+
 /// The retention policy. Unlike in ZooKeeper, purging is on by default, because a forgotten cron job would fill the
 /// disk.
 #[derive(Clone, Debug, PartialEq)]
@@ -79,7 +94,6 @@ pub enum Purge {
     Never,
     /// After every snapshot. This is the default, because a busy server can fill a disk within an hour.
     EverySnapshot,
-    /// At startup, and after a snapshot if at least this many hours have passed. If the setting is not a whole number of
-    /// hours, the rest is in [`AddedSettings`](crate::AddedSettings).
-    Hours(u32),
+    /// At startup, and after a snapshot if at least this much time has passed since the last purge.
+    Interval(Duration),
 }

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 
 use crate::keys::{Key, Scope, ValueKind};
 
-pub(super) const MS_PER_HOUR: i64 = 3_600_000;
+const MS_PER_HOUR: i64 = 3_600_000;
 
 /// The units of an interval with their length in ms. `ms` must precede `s`.
 const TIME_UNITS: [(&str, i64); 5] = [

@@ -295,7 +295,7 @@ fn reconfigurable(config: &Config) -> Option<&Membership> {
 
 /// Returns the list in the configuration, without its secure client addresses.
 pub(crate) fn configured_list(membership: &Membership) -> EnsembleConfig {
-    EnsembleConfig::parse(&membership.text()).expect("the server list was validated")
+    EnsembleConfig::parse(&membership.text_without_secure_clients()).expect("the server list was validated")
 }
 
 #[cfg(test)]

@@ -9,11 +9,11 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-use config::{AddedSettings, Config, EffectiveSetting, LoadError, LoadedConfig, Origin};
+use config::{Config, EffectiveSetting, LoadError, LoadedConfig, Origin};
 use security::audit;
 
 /// The settings that can change without a restart. [`apply_reloadable`] copies the matching fields.
-const RELOADABLE: [&str; 26] = [
+const RELOADABLE: &[&str] = &[
     "maxClientCnxns",
     "maxCnxns",
     "ringkeeper.proxyProtocolSenders",
@@ -40,10 +40,6 @@ const RELOADABLE: [&str; 26] = [
     "kerberos.removeHostFromPrincipal",
     "kerberos.removeRealmFromPrincipal",
     "X509AuthenticationProvider.superUser",
-];
-
-/// The [`AddedSettings`] that can change without a restart.
-const RELOADABLE_ADDED: [&str; 5] = [
     "ringkeeper.dataMemoryMb",
     "ringkeeper.watchMemoryMb",
     "ringkeeper.maxSessions",
@@ -64,6 +60,8 @@ fn apply_reloadable(old: &Config, new: &Config) -> Config {
     local.proxy_protocol.senders = new.proxy_protocol.senders.clone();
     local.whitelist = new.whitelist.clone();
     local.slow_request_ms = new.slow_request_ms;
+    local.limits = new.limits;
+    local.leader_priority = new.leader_priority;
 
     local.storage.snap_count = new.storage.snap_count;
     local.storage.snap_size_limit_kib = new.storage.snap_size_limit_kib;
@@ -112,12 +110,6 @@ impl Reloads {
     /// Returns the settings as they are shown to operators, or `None` if there has been no reload since startup.
     pub fn latest_settings(&self) -> Option<Arc<[EffectiveSetting]>> {
         self.state().settings.clone()
-    }
-
-    /// Waits for a reload as [`next`](Reloads::next) does, and returns the settings that are not part of a [`Config`].
-    pub async fn next_added(&self, seen: &mut u64) -> AddedSettings {
-        self.next(seen).await;
-        AddedSettings::new(&self.latest_settings().expect("a reload has settings"))
     }
 
     /// Waits for a reload newer than number `seen`, and updates `seen`. Start with 0.
@@ -228,7 +220,7 @@ impl Reloader {
 
 /// Returns whether SIGHUP applies a change of the setting `key` to a running server.
 pub fn is_reloaded(key: &str) -> bool {
-    RELOADABLE.contains(&key) || RELOADABLE_ADDED.contains(&key) || key.starts_with("superUser.")
+    RELOADABLE.contains(&key) || key.starts_with("superUser.")
 }
 
 /// The descriptions of the settings that a reload has changed.
@@ -284,6 +276,11 @@ mod tests {
         &["minSessionTimeout=4001", "maxSessionTimeout=50000"],
         &["zookeeper.4lw.commands.whitelist=ruok"],
         &["ringkeeper.slowRequestMs=9"],
+        &["ringkeeper.dataMemoryMb=3"],
+        &["ringkeeper.watchMemoryMb=4"],
+        &["ringkeeper.maxSessions=5"],
+        &["ringkeeper.maxEphemeralsPerSession=6"],
+        &["ringkeeper.leaderPriority=0"],
         &["zookeeper.snapCount=10", "zookeeper.snapSizeLimitInKb=11"],
         &["autopurge.snapRetainCount=12", "autopurge.purgeInterval=13"],
         &["zookeeper.DigestAuthenticationProvider.superDigest=super:x"],
@@ -342,7 +339,7 @@ mod tests {
 
         applied_keys.sort_unstable();
         applied_keys.dedup();
-        let mut all = RELOADABLE;
+        let mut all = RELOADABLE.to_vec();
         all.sort_unstable();
         assert_eq!(applied_keys, all);
 

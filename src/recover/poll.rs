@@ -58,6 +58,7 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
     let settings = LinkSettings {
         // Open only the election port.
         quorum: Vec::new(),
+        observer_master: None,
         bind_retries: Some(1),
         ..link_settings(membership)?
     };

@@ -115,6 +115,7 @@ mod tests {
             enforced_schemes: Vec::new(),
             ensemble_names: None,
             uses_forwarded_for: false,
+            allows_secret_passwords: true,
             sasl: Sasl::default(),
         }
     }

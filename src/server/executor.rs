@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::auto_limits::Copies;
-use config::{AddedSettings, Config, LogOverlap, LogStrategy, Purge};
+use config::{Config, LogOverlap, LogStrategy, Purge};
 use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::member_store::MemberStore;
@@ -61,7 +61,7 @@ use zab::outbox::Epochs;
 
 use crate::frontend::four_letter::TRACE_MASK_DEFAULT;
 use crate::link::LinkSettings;
-use crate::link::configure::server_link_settings;
+use crate::link::configure::link_settings;
 use crate::link::links::Links;
 use crate::link::messages::{HeartbeatEnds, LinkEnds};
 use crate::log::LogTasks;
@@ -83,8 +83,6 @@ use wiring::{LogEnds, RecoveredData, RecoveredMember, Wired, Wiring};
 pub struct ExecutorContext {
     /// The server's configuration.
     pub config: Config,
-    /// The settings that are not part of `Config`.
-    pub added: AddedSettings,
     /// Which executor holds which roles, as text.
     pub layout: String,
     /// Printed once the server is listening.
@@ -107,8 +105,6 @@ pub struct ExecutorContext {
     pub frontend_count: usize,
     /// The copies of the state for which the automatic limits leave memory.
     pub copies: Copies,
-    /// The configured member list, as members exchange it. `None` on a standalone server.
-    pub member_list_text: Option<String>,
     /// The settings of the link role. `None` on a standalone server.
     pub link: Option<LinkSettings>,
     /// Whether the server is a member of an ensemble. The replica then always reaches the log through its mailbox.
@@ -125,25 +121,23 @@ impl ExecutorContext {
     ///
     /// # Errors
     /// The certificates for the other members cannot be read.
-    pub fn new(config: Config, added: AddedSettings, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
+    pub fn new(config: Config, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
         let frontend_count = plan.holders(Role::Serve).count();
         let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
         shared.polling = Polling::new(polling::rule(&config, plan));
-        if !added.allows_secret_passwords {
+        if !config.local.auth.allows_secret_passwords {
             shared.passwords = PasswordPolicy::new(PasswordKind::Computed);
         } else if config.membership.is_none() {
             shared.passwords.decide(PasswordKind::Secret);
         }
         let link = match &config.membership {
-            Some(membership) => Some(server_link_settings(membership, added.observer_master_port)?),
+            Some(membership) => Some(link_settings(membership)?),
             None => None,
         };
         Ok(ExecutorContext {
             link,
-            member_list_text: config.membership.as_ref().map(config::Membership::text),
             has_peers: config.membership.is_some(),
             config,
-            added,
             layout: plan.to_string(),
             greeting: None,
             stop,
@@ -411,7 +405,7 @@ impl<H: Host> ExecutorState<H> {
     /// that asks for the page cache excludes them, and so does `forceSync=no`.
     fn log_format(&self) -> Format {
         let storage = &self.context.config.local.storage;
-        let is_wanted = match config::log_overlap(&self.context.added) {
+        let is_wanted = match storage.overlap {
             LogOverlap::On => true,
             // A log that is never purged would fill its volume up to twenty times as fast.
             LogOverlap::Auto => storage.retention.purge != Purge::Never,

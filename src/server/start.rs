@@ -17,7 +17,7 @@ use admin::tls::AdminTls;
 use admin::{AccessState, AdminState, PageHistory, RestoreGate};
 use client::transport;
 use config::auto_limits::Copies;
-use config::{AddedSettings, AdminTlsSettings, Config, EffectiveSetting, TlsStores, without_secrets};
+use config::{AdminSettings, AdminTlsSettings, Config, EffectiveSetting, TlsStores, without_secrets};
 use data_dir::host::OsHost;
 use data_dir::offline::restored;
 use data_dir::recovery;
@@ -50,9 +50,18 @@ pub enum Ended {
     Restored,
 }
 
+/// The optional parts of a server's start.
+pub struct StartOptions {
+    /// Printed once the server is listening.
+    pub greeting: Option<String>,
+    /// Reloads the configuration on SIGHUP. Without it, that signal stops the server.
+    pub reloader: Option<Reloader>,
+    /// The copies of the state for which the automatic limits leave memory, if those are more than the plan has.
+    pub copies: Option<Copies>,
+}
+
 /// Runs a server until it is stopped. `greeting` is printed once it is listening, and `settings` are shown on the admin
-/// port. They also supply the [`AddedSettings`], so pass those that were loaded with `config`.
-/// If there is a `reloader`, SIGHUP reloads the configuration.
+/// port. If there is a `reloader`, SIGHUP reloads the configuration.
 ///
 /// The data directories are normally unlocked when this returns. If a write still waits for a stalled disk, they stay
 /// locked until it has ended, and another server cannot start on them before.
@@ -66,20 +75,23 @@ pub fn run(
     greeting: Option<String>,
     reloader: Option<Reloader>,
 ) -> Result<Ended, RunError> {
-    run_with_room_for(Copies::of(plan), config, settings, plan, greeting, reloader)
+    let options = StartOptions {
+        greeting,
+        reloader,
+        copies: None,
+    };
+    run_with(config, settings, plan, options)
 }
 
-/// Like [`run`], but the automatic limits leave memory for `copies`, which may be more than `plan` has.
+/// Like [`run`], with all options.
 ///
 /// # Errors
 /// As for [`run`].
-pub fn run_with_room_for(
-    copies: Copies,
+pub fn run_with(
     config: Config,
     settings: Vec<EffectiveSetting>,
     plan: &Plan,
-    greeting: Option<String>,
-    reloader: Option<Reloader>,
+    options: StartOptions,
 ) -> Result<Ended, RunError> {
     disable_core_dumps();
     let audit = config.local.audit.clone();
@@ -93,17 +105,17 @@ pub fn run_with_room_for(
     let certificates = start_client_tls(&config)?;
 
     let dump = ThreadDump::default();
-    let reloads = reloader.as_ref().map_or_else(Reloads::default, Reloader::reloads);
-    let stop = Stop::on_signals(dump.clone(), reloader).map_err(|source| RunError::Runtime(source.into()))?;
-    let membership = config.membership.as_ref();
-    let member_list_text = membership.map(|membership| config::member_list_text(membership, &settings));
-    let context = ExecutorContext::new(config, AddedSettings::new(&settings), plan, stop.clone())?;
+    let reloads = options
+        .reloader
+        .as_ref()
+        .map_or_else(Reloads::default, Reloader::reloads);
+    let stop = Stop::on_signals(dump.clone(), options.reloader).map_err(|source| RunError::Runtime(source.into()))?;
+    let context = ExecutorContext::new(config, plan, stop.clone())?;
     let context = ExecutorContext {
-        greeting,
+        greeting: options.greeting,
         reloads,
         certificates,
-        copies,
-        member_list_text,
+        copies: options.copies.unwrap_or(context.copies),
         on_recovered: Some(claim_from_zookeeper),
         ..context
     };
@@ -201,7 +213,7 @@ fn admin_state(
     };
     Ok(AdminState {
         secure,
-        secure_metrics: secure_metrics(&config, &settings)?,
+        secure_metrics: secure_metrics(&config.local.admin)?,
         file: config.local.file.as_deref().and_then(without_secrets),
         config,
         settings,
@@ -221,20 +233,15 @@ fn admin_state(
 }
 
 /// Returns the address and the certificates of the metrics port for HTTPS, if that is configured and usable.
-fn secure_metrics(config: &Config, settings: &[EffectiveSetting]) -> Result<Option<(SocketAddr, AdminTls)>, RunError> {
-    let https = match config::metrics_https(settings) {
-        Ok(Some(https)) => https,
-        Ok(None) => return Ok(None),
-        Err(problem) => {
-            tracing::error!("the metrics port does not serve HTTPS: {problem}");
-            return Ok(None);
-        }
+fn secure_metrics(settings: &AdminSettings) -> Result<Option<(SocketAddr, AdminTls)>, RunError> {
+    let Some(https) = &settings.metrics_https else {
+        return Ok(None);
     };
     let tls = AdminTls {
         certificates: load_certificates(&https.stores, "metrics")?,
         rules: AdminTlsSettings {
-            is_forced: config.local.admin.metrics != Some(https.address),
-            stores: https.stores,
+            is_forced: settings.metrics != Some(https.address),
+            stores: https.stores.clone(),
         },
         client_port: None,
     };

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::{Args, value_parser};
 use config::ConfigDiagnostic;
 use config::auto_limits::{Copies, Limits, Resources};
-use config::{AddedSettings, Config, EffectiveSetting, LoadError, LoadedConfig};
+use config::{Config, EffectiveSetting, LoadError, LoadedConfig};
 use data_dir::offline::migration;
 use output::cause::with_cause;
 use output::errln;
@@ -106,8 +106,7 @@ fn check(planned: Result<(Plan, LoadedConfig), LoadError>, arguments: &Arguments
         );
     }
 
-    let added = AddedSettings::new(&effective);
-    let limits = Limits::new(&config, &added, Copies::of(&plan), Resources::read(&config.local));
+    let limits = Limits::new(&config, Copies::of(&plan), Resources::read(&config.local));
     let shown = show(&effective, &limits, arguments.json);
 
     // A failed check takes precedence over a failure to print the settings.

@@ -21,7 +21,7 @@ use output::logging;
 use process::error::RunError;
 use process::reload::Reloader;
 use process::signals;
-use server::start::{self, Ended};
+use server::start::{self, Ended, StartOptions};
 use tuning::claim::{self, Claims};
 use tuning::host::Severity;
 use tuning::{Machine, Plan, PlanError, PlanOptions};
@@ -247,9 +247,12 @@ fn serve(
         tracing::info!("layout: {}", line.trim_start());
     }
 
-    let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
-    let copies = placement.copies_max;
-    let run = || start::run_with_room_for(copies, config.clone(), effective, plan, greeting, reloader);
+    let options = StartOptions {
+        greeting: config.local.file.is_none().then(|| greeting(&config, plan)),
+        reloader,
+        copies: Some(placement.copies_max),
+    };
+    let run = || start::run_with(config.clone(), effective, plan, options);
     let ended = match direction {
         Direction::Off => run()?,
         Direction::FromZookeeper | Direction::ToZookeeper => replace_zookeeper(&config, run)?,

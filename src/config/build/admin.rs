@@ -16,7 +16,9 @@ pub(super) fn build(settings: &mut Settings) -> AdminSettings {
     } else {
         None
     };
-    let metrics = metrics_port::build(settings);
+    metrics_port::warn_of_unknown_provider(settings);
+    let metrics_https = metrics_port::https(settings);
+    let metrics = metrics_port::http(settings);
     let command_url = settings.text("admin.commandURL");
 
     AdminSettings {
@@ -26,6 +28,7 @@ pub(super) fn build(settings: &mut Settings) -> AdminSettings {
         needs_certificate,
         host_names,
         metrics,
+        metrics_https,
         command_url: format!("/{}", command_url.trim_matches('/')).into(),
         is_page_writable: settings.bool("ringkeeper.page.writable"),
         idle_timeout_ms: settings.u32("admin.idleTimeout"),

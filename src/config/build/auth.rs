@@ -67,6 +67,7 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Auth
         uses_forwarded_for: settings.bool("IPAuthenticationProvider.usexforwardedfor"),
         any_sasl_user: settings.text_if_set("letAnySaslUserDoX").map(Into::into),
         x509_super: settings.text_if_set("X509AuthenticationProvider.superUser"),
+        allows_secret_passwords: &*settings.text("ringkeeper.sessionPasswords") == "secret",
         sasl,
     }
 }

@@ -14,7 +14,7 @@ use ids::Sid;
 use super::sasl::LoginFile;
 use super::{member_login, tls};
 use crate::members::{GroupLine, Groups, ServerLine};
-use crate::membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
+use crate::membership::{EarlyCommit, ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
 use crate::origin::Origin;
 use crate::settings::Settings;
 
@@ -140,10 +140,13 @@ pub(super) fn build(
         snap_syncs_max: settings.u32("leader.maxConcurrentSnapSyncs"),
         diff_syncs_max: settings.u32("leader.maxConcurrentDiffSyncs"),
         observer_reconnect_ms: settings.u32("observer.reconnectDelayMs"),
+        observer_master_port: settings.int_over_zero("observerMasterPort"),
         first_counter: settings.u32("testingonly.initialZxid"),
         packet_data_max_bytes: packet_data_max(settings),
         heartbeat_ms: settings.u32("ringkeeper.heartbeatMs"),
         suspect_after_ms: suspect_after(settings),
+        bootstrap_needs_all: settings.bool("ringkeeper.bootstrapNeedsAll"),
+        early_commit: early_commit(settings),
     })
 }
 
@@ -352,6 +355,15 @@ fn suspect_after(settings: &mut Settings) -> u32 {
         settings.problem("ringkeeper.suspectAfterMs", text);
     }
     suspect_ms
+}
+
+fn early_commit(settings: &Settings) -> EarlyCommit {
+    match &*settings.text("ringkeeper.earlyCommit") {
+        "auto" => EarlyCommit::Auto,
+        "on" => EarlyCommit::On,
+        "off" => EarlyCommit::Off,
+        other => unreachable!("{other} is not an allowed value of the key"),
+    }
 }
 
 /// Returns the version of the server list: the extension of its file name, if that is a hexadecimal number.

@@ -19,12 +19,17 @@ pub(super) fn connection_memory_mib(settings: &mut Settings) -> u32 {
         }
         None => {
             let auto_mib = auto_connection_mib(memory_bytes(), request_len_max);
-            // A running server recomputes the limit from the available memory only if its origin is the default.
+            // By this origin, a reload recognizes that another number is not a change of the setting.
             settings.resolve_from(KEY, auto_mib, Origin::Default);
             auto_mib
         }
     };
     u32::try_from(mib).unwrap_or(u32::MAX)
+}
+
+/// Returns whether `ringkeeper.connectionMemoryMb` is `auto`.
+pub(super) fn is_connection_memory_auto(settings: &Settings) -> bool {
+    settings.int_if_set::<u64>(KEY).is_none()
 }
 
 /// Adds a problem if a limit of `mib` is too small for a few requests of `request_len_max` bytes.

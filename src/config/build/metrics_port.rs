@@ -1,23 +1,17 @@
 //! Builds the settings of the metrics port, which serves HTTP, HTTPS or both, from `metricsProvider.*`.
 //!
-//! The stable [`Config`](crate::Config) has no field for HTTPS. Those settings are checked with the others, and built
-//! again from the effective settings when a server starts.
-//!
 //! Invariant: if the stores are unusable, the HTTPS port stays closed. It never falls back to plain HTTP, and does not
 //! stop the server.
 
-use std::mem;
 use std::net::SocketAddr;
 
 use tls::settings::ClientAuth;
-use user_file::{TEXT_LEN_MAX, properties};
 
 use super::client_port::socket_address;
 use super::tls::open_stores;
-use crate::origin::{ConfigDiagnostic, Origin};
-use crate::settings::{EffectiveSetting, Settings};
-use crate::tls::{Revocation, TlsStores};
-use crate::value::Value;
+use crate::admin::MetricsHttps;
+use crate::settings::Settings;
+use crate::tls::Revocation;
 
 /// ZooKeeper's provider class for Prometheus metrics over HTTP.
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
@@ -31,49 +25,14 @@ const HOST: &str = "metricsProvider.httpHost";
 const HTTP_PORT: &str = "metricsProvider.httpPort";
 const HTTPS_PORT: &str = "metricsProvider.httpsPort";
 const TLS_PREFIX: &str = "metricsProvider.ssl.";
-const PASSWORDS: [&str; 2] = [
-    "metricsProvider.ssl.keyStore.password",
-    "metricsProvider.ssl.trustStore.password",
-];
 /// The value of a port that is not opened.
 const NO_PORT: i64 = -1;
 
-/// The metrics port for HTTPS.
-#[derive(Clone, Debug)]
-pub struct MetricsHttps {
-    /// `metricsProvider.httpHost` and `metricsProvider.httpsPort`.
-    pub address: SocketAddr,
-    /// `metricsProvider.ssl.*`.
-    pub stores: TlsStores,
-}
-
-/// Returns the metrics port for HTTPS, if the settings that [`load`](fn@crate::load) has listed open one. It reads the
-/// stores, and their passwords in zoo.cfg.
-///
-/// # Errors
-/// The first reason why the port stays closed.
-pub fn metrics_https(effective: &[EffectiveSetting]) -> Result<Option<MetricsHttps>, ConfigDiagnostic> {
-    let mut settings = Settings::from_effective(effective);
-    for setting in effective.iter().filter(|setting| PASSWORDS.contains(&&*setting.key)) {
-        if let Some(password) = read_again(setting) {
-            settings.set_implied(&setting.key, Value::Text(password.into()), &setting.origin);
-        }
-    }
-
-    let https = https(&mut settings);
-    match settings.problems.into_iter().next() {
-        Some(problem) => Err(problem),
-        None => Ok(https),
-    }
-}
-
-/// Returns the address for plain HTTP. Warns if the port for HTTPS is configured, but cannot be opened.
-pub(super) fn build(settings: &mut Settings) -> Option<SocketAddr> {
-    warn_of_unknown_provider(settings);
+/// Returns the address for plain HTTP.
+pub(super) fn http(settings: &mut Settings) -> Option<SocketAddr> {
     if !has_prometheus(settings) {
         return None;
     }
-    check_https(settings);
 
     if has_port(settings, HTTPS_PORT) && !settings.is_set(HTTP_PORT) {
         settings.resolve(HTTP_PORT, NO_PORT);
@@ -86,7 +45,25 @@ pub(super) fn build(settings: &mut Settings) -> Option<SocketAddr> {
     }
 }
 
-fn warn_of_unknown_provider(settings: &mut Settings) {
+/// Returns the port for HTTPS. If it is configured but cannot be opened, the reasons are warnings.
+pub(super) fn https(settings: &mut Settings) -> Option<MetricsHttps> {
+    if !has_prometheus(settings) || !has_port(settings, HTTPS_PORT) {
+        return None;
+    }
+    let (https, problems) = settings.catch_problems(open_https);
+    if problems.is_empty() {
+        return https;
+    }
+
+    for problem in problems {
+        let text = format!("{}; until then, the metrics port does not serve HTTPS", problem.text);
+        settings.warning_at(&problem.origin, &problem.key, text);
+    }
+    None
+}
+
+/// Warns if `metricsProvider.className` names a provider that is not built in.
+pub(super) fn warn_of_unknown_provider(settings: &mut Settings) {
     let provider = settings.text("metricsProvider.className");
     if &*provider != PROMETHEUS && !BUILT_IN.contains(&&*provider) {
         let text = format!(
@@ -96,26 +73,7 @@ fn warn_of_unknown_provider(settings: &mut Settings) {
     }
 }
 
-/// Reports the problems of the HTTPS settings as warnings.
-fn check_https(settings: &mut Settings) {
-    let other_problems = mem::take(&mut settings.problems);
-    https(settings);
-    for key in PASSWORDS {
-        if matches!(settings.origin(key), Origin::Define(_)) {
-            settings.problem(key, "is read only from zoo.cfg, as in ZooKeeper; move it there");
-        }
-    }
-
-    for problem in mem::replace(&mut settings.problems, other_problems) {
-        let text = format!("{}; until then, the metrics port does not serve HTTPS", problem.text);
-        settings.warning_at(&problem.origin, &problem.key, text);
-    }
-}
-
-fn https(settings: &mut Settings) -> Option<MetricsHttps> {
-    if !has_prometheus(settings) || !has_port(settings, HTTPS_PORT) {
-        return None;
-    }
+fn open_https(settings: &mut Settings) -> Option<MetricsHttps> {
     let client_auth = client_auth(settings);
     let stores = open_stores(settings, TLS_PREFIX, HTTPS_PORT, client_auth, Revocation::Ignored)?;
     let address = socket_address(settings, HOST, HTTPS_PORT)?;
@@ -151,17 +109,6 @@ fn has_port(settings: &Settings, key: &str) -> bool {
     settings.int_if_set::<i64>(key).is_some_and(|port| port != NO_PORT)
 }
 
-/// Returns the value of a secret, which the effective settings hide, from the file that sets it.
-fn read_again(secret: &EffectiveSetting) -> Option<String> {
-    let Origin::File { path, .. } = &secret.origin else {
-        return None;
-    };
-    let bytes = user_file::read(path, TEXT_LEN_MAX).ok()?;
-    let lines = properties::parse(&bytes).ok()?;
-    let line = lines.iter().rfind(|line| line.key.trim() == secret.key)?;
-    Some(line.value.trim().to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -172,7 +119,7 @@ mod tests {
 
     /// Loads the Prometheus provider with these `ports` and `tls` lines, which lack their prefix. `@` is replaced by the
     /// directory of the test stores.
-    fn loaded(ports: &str, tls: &str) -> (LoadedConfig, Result<Option<MetricsHttps>, ConfigDiagnostic>) {
+    fn loaded(ports: &str, tls: &str) -> LoadedConfig {
         let mut text = format!("dataDir=/d\nclientPort=1\nmetricsProvider.className={PROMETHEUS}\n");
         for line in ports.lines() {
             text += &format!("metricsProvider.{line}\n");
@@ -184,9 +131,7 @@ mod tests {
         let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/testdata/");
         std::fs::write(&file, text.replace('@', stores)).unwrap();
 
-        let loaded = load(Some(file.path()), &[]).unwrap();
-        let https = metrics_https(&loaded.effective);
-        (loaded, https)
+        load(Some(file.path()), &[]).unwrap()
     }
 
     #[test]
@@ -198,12 +143,16 @@ mod tests {
             ("httpsPort=7443", None, Some(7443)),
             ("httpPort=7000\nhttpsPort=7443", Some(7000), Some(7443)),
         ] {
-            let (loaded, https) = loaded(ports, STORES);
+            let loaded = loaded(ports, STORES);
 
             assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
-            let http = loaded.config.local.admin.metrics;
-            assert_eq!(http.map(|address| address.port()), http_port, "{ports}");
-            assert_eq!(https.unwrap().map(|https| https.address.port()), https_port, "{ports}");
+            let admin = loaded.config.local.admin;
+            assert_eq!(admin.metrics.map(|address| address.port()), http_port, "{ports}");
+            assert_eq!(
+                admin.metrics_https.map(|https| https.address.port()),
+                https_port,
+                "{ports}"
+            );
         }
     }
 
@@ -215,8 +164,9 @@ mod tests {
             ("need.client.auth=false", ClientAuth::Want),
             ("need.client.auth=false\nwant.client.auth=false", ClientAuth::None),
         ] {
-            let (_, https) = loaded("httpsPort=7443", &format!("{STORES}\n{lines}"));
-            assert_eq!(https.unwrap().unwrap().stores.rules.client_auth, expected, "{lines}");
+            let loaded = loaded("httpsPort=7443", &format!("{STORES}\n{lines}"));
+            let https = loaded.config.local.admin.metrics_https.unwrap();
+            assert_eq!(https.stores.rules.client_auth, expected, "{lines}");
         }
     }
 
@@ -227,10 +177,10 @@ mod tests {
             ("keyStore.password=wrong", "the password is wrong"),
             ("trustStore.location=", "to verify clients"),
         ] {
-            let (loaded, https) = loaded("httpsPort=7443", &format!("{STORES}\n{line}"));
+            let loaded = loaded("httpsPort=7443", &format!("{STORES}\n{line}"));
 
             assert_eq!(loaded.config.local.admin.metrics, None);
-            assert!(https.unwrap_err().to_string().contains(expected), "{line}");
+            assert_eq!(loaded.config.local.admin.metrics_https, None, "{line}");
             let warnings = format!("{:?}", loaded.warnings);
             assert!(warnings.contains(expected), "{warnings}");
         }

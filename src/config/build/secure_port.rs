@@ -3,8 +3,6 @@
 //! Invariant: a member that has a plaintext port starts even if it cannot serve the listed secure one, which a
 //! reconfiguration may have added.
 
-use std::mem;
-
 use super::client_port::resolve;
 use super::tls;
 use crate::members::ServerLine;
@@ -16,7 +14,7 @@ const ADDRESS: &str = "secureClientPortAddress";
 
 /// Sets `secureClientPort` and its address from `line`. Conflicting settings are added to the problems.
 pub(super) fn apply_listed(settings: &mut Settings, line: &ServerLine) {
-    let Some((listed_host, listed_port)) = &line.secure_client else {
+    let Some((listed_host, listed_port)) = &line.member.secure_client else {
         return;
     };
     let has_plaintext_port = line.member.client.is_some() || settings.is_on("clientPort");
@@ -35,12 +33,11 @@ pub(super) fn apply_listed(settings: &mut Settings, line: &ServerLine) {
 
 /// Returns why the stores for clients are unusable, if they are, without recording that.
 fn store_problem(settings: &mut Settings) -> Option<String> {
-    let problems = mem::take(&mut settings.problems);
-    let warnings = mem::take(&mut settings.warnings);
-    tls::stores(settings, "ssl.", "TLS");
-    settings.warnings = warnings;
+    let warning_count = settings.warnings.len();
+    let (_, problems) = settings.catch_problems(|settings| tls::stores(settings, "ssl.", "TLS"));
+    settings.warnings.truncate(warning_count);
 
-    let problem = mem::replace(&mut settings.problems, problems).into_iter().next()?;
+    let problem = problems.first()?;
     Some(format!("{}: {}", problem.key, problem.text))
 }
 

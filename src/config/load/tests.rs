@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use proptest::prelude::*;
 
 use super::*;
-use crate::{DigestAlgorithm, LogStrategy, Purge, Whitelist};
+use crate::{DigestAlgorithm, LogStrategy, MultiReadLimits, Purge, Whitelist};
 
 #[path = "tests/client_port.rs"]
 mod client_port;
@@ -156,6 +157,23 @@ fn purging_is_on_unless_it_is_switched_off() {
     let retention = switched_off.local.storage.retention;
     assert_eq!(retention.snapshots, 7);
     assert_eq!(retention.purge, Purge::Never);
+}
+
+#[test]
+fn the_purge_interval_keeps_its_minutes() {
+    for (text, minutes) in [("30m", 30), ("90m", 90), ("2", 120), ("1d", 1440)] {
+        let storage = config(&format!("autopurge.purgeInterval={text}"), &[]).local.storage;
+        let interval = Duration::from_mins(minutes);
+        assert_eq!(storage.retention.purge, Purge::Interval(interval), "{text}");
+    }
+}
+
+#[test]
+fn zero_or_less_disables_the_limits_of_a_multi_read() {
+    for value in ["0", "-1"] {
+        let lines = format!("multiRead.maxOps={value}\nmultiRead.maxResponseBytes={value}");
+        assert_eq!(config(&lines, &[]).local.multi_read, MultiReadLimits::default());
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{AddedSettings, Config, LogOverlap, Purge};
+use config::{Config, LogOverlap, Purge};
 use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::recovery::data_paths::DataPaths;
@@ -76,7 +76,6 @@ enum SnapshotAttempt {
 pub struct Housekeeping<H> {
     /// The current configuration.
     config: RefCell<Arc<Config>>,
-    added: Cell<AddedSettings>,
     /// Gives access to the replica, which closes sessions and deletes nodes through transactions.
     roles: Rc<Roles>,
     /// The replica's tree.
@@ -103,7 +102,6 @@ impl<H: Host> Housekeeping<H> {
         let replica = roles.replica();
         let housekeeping = Rc::new(Self {
             config: RefCell::new(Arc::new(context.config.clone())),
-            added: Cell::new(context.added),
             roles: Rc::clone(roles),
             tree: Rc::clone(replica.tree()),
             snapshot_control: Rc::clone(replica.snapshots()),
@@ -127,7 +125,6 @@ impl<H: Host> Housekeeping<H> {
         runtime::spawn(Rc::clone(&housekeeping).serve_snapshot_requests(context.backups.snapshots.clone())).detach();
         runtime::spawn(Rc::clone(&housekeeping).serve_scrubber()).detach();
         runtime::spawn(Rc::clone(&housekeeping).receive_reloads(context.reloads.clone())).detach();
-        runtime::spawn(Rc::clone(&housekeeping).receive_added_settings(context.reloads.clone())).detach();
         runtime::spawn(Rc::clone(&housekeeping).spool_snapshots()).detach();
         LimitTracker::<H>::start(context);
         SpaceKeeper::<H>::start(&roles.replica(), context, Rc::clone(&housekeeping.has_written));
@@ -233,8 +230,9 @@ impl<H: Host> Housekeeping<H> {
             skips_size_check = false;
             self.take_snapshot().await;
 
-            let purge = self.config().local.storage.retention.purge;
-            if runtime::since(purged_at) < config::purge_interval(purge, &self.added.get()) {
+            if let Purge::Interval(interval) = self.config().local.storage.retention.purge
+                && runtime::since(purged_at) < interval
+            {
                 continue;
             }
             if self.purge_pause.try_end(runtime::now()) {
@@ -271,11 +269,12 @@ impl<H: Host> Housekeeping<H> {
         Arc::clone(&self.config.borrow())
     }
 
-    /// Receives reloaded settings. They take effect from the next snapshot.
+    /// Receives reloaded settings. The leader priority takes effect at once, and the others from the next snapshot.
     async fn receive_reloads(self: Rc<Self>, reloads: Reloads) {
         let mut seen = 0;
         loop {
             let config = reloads.next(&mut seen).await;
+            self.roles.replica().set_leader_priority(config.local.leader_priority);
             self.config.replace(config);
             self.apply_gap_policy();
         }
@@ -284,20 +283,12 @@ impl<H: Host> Housekeeping<H> {
     /// Limits the gaps of a log that is purged only at intervals. Earlier snapshots would free none of them, and would
     /// shorten the history that a purge keeps.
     fn apply_gap_policy(&self) {
-        let is_purged_at_once = self.config().local.storage.retention.purge == Purge::EverySnapshot;
-        let are_rationed = !is_purged_at_once && config::log_overlap(&self.added.get()) == LogOverlap::Auto;
+        let config = self.config();
+        let storage = &config.local.storage;
+        let is_purged_at_once = storage.retention.purge == Purge::EverySnapshot;
+        let are_rationed = !is_purged_at_once && storage.overlap == LogOverlap::Auto;
         self.shared.disk_space.set_gaps_rationed(are_rationed);
         self.snapshot_control.set_counts_gaps(!are_rationed);
-    }
-
-    /// Receives the reloaded [`AddedSettings`], and applies the leader priority.
-    async fn receive_added_settings(self: Rc<Self>, reloads: Reloads) {
-        let mut seen = 0;
-        loop {
-            let added = reloads.next_added(&mut seen).await;
-            self.added.set(added);
-            self.roles.replica().set_leader_priority(added.leader_priority);
-        }
     }
 
     /// Moves the rest of a snapshot to disk if its learner is too slow.

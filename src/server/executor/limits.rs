@@ -7,8 +7,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::Config;
 use config::auto_limits::{Limits, Resources};
-use config::{AddedSettings, Config};
 use data_dir::host::Host;
 use data_dir::recovery::data_paths::DataPaths;
 use futures_lite::future;
@@ -29,7 +29,6 @@ pub struct LimitTracker<H> {
     context: ExecutorContext,
     /// The latest settings.
     config: Arc<Config>,
-    added: AddedSettings,
     paths: DataPaths,
     has_marker: bool,
     volume: VolumeSize,
@@ -59,7 +58,7 @@ impl VolumeSize {
 /// Sets the limits with which a server starts.
 pub fn publish_first<H: Host>(context: &ExecutorContext) {
     let resources = H::resources(&context.config.local);
-    publish(context, &context.config, &context.added, resources);
+    publish(context, &context.config, resources);
 }
 
 impl<H: Host> LimitTracker<H> {
@@ -74,7 +73,6 @@ impl<H: Host> LimitTracker<H> {
         let tracker = LimitTracker::<H> {
             context: context.clone(),
             config: Arc::new(context.config.clone()),
-            added: context.added,
             paths,
             has_marker,
             volume: VolumeSize::default(),
@@ -92,11 +90,10 @@ impl<H: Host> LimitTracker<H> {
                 sleep(CHECK_INTERVAL).await;
                 None
             };
-            let reloaded = async { Some(self.context.reloads.next_added(&mut seen).await) };
-            if let Some(added) = future::or(reloaded, timeout).await {
-                self.added = added;
+            let reloaded = async { Some(self.context.reloads.next(&mut seen).await) };
+            if let Some(config) = future::or(reloaded, timeout).await {
+                self.config = config;
                 self.volume = VolumeSize::default();
-                self.config = self.context.reloads.latest().unwrap_or(self.config);
             }
 
             let config = Arc::clone(&self.config);
@@ -107,7 +104,7 @@ impl<H: Host> LimitTracker<H> {
                 Err(_) => H::resources(&self.config.local),
             };
             let resources = self.volume.apply(resources);
-            publish(&self.context, &self.config, &self.added, resources);
+            publish(&self.context, &self.config, resources);
         }
     }
 
@@ -134,15 +131,15 @@ impl<H: Host> LimitTracker<H> {
 }
 
 /// Computes the limits, makes them visible to all executors, and logs a change of the automatic data limit.
-fn publish(context: &ExecutorContext, config: &Config, added: &AddedSettings, resources: Resources) {
+fn publish(context: &ExecutorContext, config: &Config, resources: Resources) {
     let shared = &context.shared;
-    let limits = Limits::new(config, added, context.copies, resources);
+    let limits = Limits::new(config, context.copies, resources);
     let previous_limits = shared.client_limits.get();
     shared.client_limits.set(limits);
     shared
         .data_limit
         .set_auto(limits.auto_data_bytes, limits.is_data_bound_by_volume);
-    shared.data_limit.set(added.data_limit_bytes);
+    shared.data_limit.set(config.local.limits.data_bytes);
     if previous_limits.is_some_and(|previous_limits| previous_limits.auto_data_bytes != limits.auto_data_bytes) {
         tracing::info!(
             memory_mib = resources.memory_bytes >> 20,

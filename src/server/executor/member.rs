@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use config::{AddedSettings, Config, EarlyCommit, Membership};
+use config::{Config, EarlyCommit, Membership};
 use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::offline::epoch_clock;
@@ -27,15 +27,13 @@ const READ_ONLY_AFTER_MIN_MS: i64 = 2000;
 pub fn parts<H: Host>(
     context: &ExecutorContext,
     membership: &Membership,
-    list_text: &str,
     paths: &DataPaths,
     recovered: RecoveredMember,
     link: Outlet<ToLink>,
 ) -> MemberParts {
     let config = &context.config;
-    let added = &context.added;
     let is_dynamic = config.ensemble.reconfig_enabled;
-    let configured = EnsembleConfig::parse(list_text).expect("the server list was validated");
+    let configured = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
     let members = recovered.replaced.starting_list(configured);
     let recorded_version = member_list::replaced_version(&H::disk(), membership, paths);
     let read_only_after_ms = i64::from(membership.tick_time_ms).max(READ_ONLY_AFTER_MIN_MS);
@@ -54,11 +52,11 @@ pub fn parts<H: Host>(
         committed: recovered.committed,
         superseded_config: recovered.replaced.newest(),
         is_damaged: recovered.is_damaged,
-        leader_priority: added.leader_priority,
+        leader_priority: config.local.leader_priority,
         is_dynamic,
         voters_min: member_list::voters_min(membership),
         election,
-        limits: zab_limits::<H>(membership, restored_epoch_min, config, added),
+        limits: zab_limits::<H>(membership, restored_epoch_min, config),
         epochs: recovered.epochs,
         packet_limits: proto::quorum::Limits {
             data_len_max: membership.packet_data_max_bytes,
@@ -75,12 +73,7 @@ pub fn parts<H: Host>(
 }
 
 /// Returns the limits that follow from the configuration and the host.
-fn zab_limits<H: Host>(
-    membership: &Membership,
-    restored_epoch_min: Epoch,
-    config: &Config,
-    added: &AddedSettings,
-) -> ZabLimits {
+fn zab_limits<H: Host>(membership: &Membership, restored_epoch_min: Epoch, config: &Config) -> ZabLimits {
     let host = H::limits();
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     ZabLimits {
@@ -101,14 +94,14 @@ fn zab_limits<H: Host>(
         priority_wait_ms: host.priority_wait_ms,
         restored_epoch_min,
         configured_version: membership.version,
-        early_commit: early_commit_policy(config, added),
-        bootstrap_needs_all: config::bootstrap_needs_all(added),
+        early_commit: early_commit_policy(membership, config),
+        bootstrap_needs_all: membership.bootstrap_needs_all,
     }
 }
 
 /// Returns when this member, as the leader, lets its followers commit early.
-fn early_commit_policy(config: &Config, added: &AddedSettings) -> EarlyCommitPolicy {
-    match config::early_commit(added) {
+fn early_commit_policy(membership: &Membership, config: &Config) -> EarlyCommitPolicy {
+    match membership.early_commit {
         EarlyCommit::On => EarlyCommitPolicy::Always,
         EarlyCommit::Off => EarlyCommitPolicy::Never,
         // The leader checks hard quotas against its applied tree, which must then have every acknowledged write.

@@ -118,7 +118,6 @@ impl<H: Host> ExecutorState<H> {
         let settings = FrontendSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
         FrontendSettings {
             result_buffer_bytes: settings.result_buffer_bytes.min(H::limits().result_buffer_bytes_max),
-            added: self.context.added,
             ..settings
         }
     }
@@ -192,8 +191,7 @@ impl<H: Host> ExecutorState<H> {
     /// Returns the replica's ensemble settings, or `None` on a standalone server.
     fn member_parts(&self, recovered: RecoveredMember, link: Outlet<ToLink>) -> Option<MemberParts> {
         let membership = self.context.config.membership.as_ref()?;
-        let list_text = self.context.member_list_text.as_deref()?;
-        let parts = member::parts::<H>(&self.context, membership, list_text, &self.paths, recovered, link);
+        let parts = member::parts::<H>(&self.context, membership, &self.paths, recovered, link);
         Some(parts)
     }
 

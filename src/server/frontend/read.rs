@@ -240,7 +240,7 @@ impl Reading<'_> {
 
     fn multi_read(&mut self, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
         let extensions = self.conn.extensions();
-        let limits = config::multi_read_limits(&self.settings.added);
+        let limits = self.settings.config.local.multi_read;
         self.view.answer_short(body, extensions, limits, frame, self.traffic)
     }
 

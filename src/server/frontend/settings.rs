@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use config::{AddedSettings, Audit, Auth, Config, Whitelist};
+use config::{Audit, Auth, Config, Whitelist};
 use ids::Millis;
 use proto::keeper::Extensions;
 use security::auth::schemes;
@@ -39,9 +39,6 @@ pub struct FrontendSettings {
     pub slow_request_ms: u64,
     /// The audit log settings, or `None` if it is disabled.
     pub audit: Option<Audit>,
-    /// Further settings, of which a frontend uses `ringkeeper.keeperExtensions` and the `multiRead.*` limits. A reload
-    /// does not change this copy, so it keeps the values with which the server started.
-    pub(crate) added: AddedSettings,
     /// The allowed four-letter commands.
     pub whitelist: Whitelist,
     /// The authentication settings.
@@ -86,7 +83,6 @@ impl FrontendSettings {
             result_buffer_bytes: (local.result_buffer_mib as usize) << 20,
             slow_request_ms: local.slow_request_ms.into(),
             audit: local.audit.clone(),
-            added: AddedSettings::new(&[]),
             whitelist: local.whitelist.clone(),
             auth: local.auth.clone(),
             hash_seed: random::bits(),
@@ -112,7 +108,6 @@ impl FrontendSettings {
         // Keep the seed, because existing watches are indexed with it.
         FrontendSettings {
             hash_seed: self.hash_seed,
-            added: self.added,
             ..new
         }
     }
@@ -141,7 +136,7 @@ impl FrontendSettings {
 
     /// Returns `ringkeeper.keeperExtensions`.
     pub(crate) fn extensions(&self) -> Extensions {
-        config::keeper_extensions(&self.added)
+        self.config.local.keeper_extensions
     }
 
     /// Returns whether a request of this length counts towards `largeRequestMaxBytes`.

@@ -39,7 +39,7 @@ pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> 
         tls,
         election: endpoint(me.election_port),
         quorum: endpoint(me.quorum_port),
-        observer_master: None,
+        observer_master: observer_master(membership),
         bind_retries: membership.listen.bind_retries,
         keepalive: membership.listen.keep_alive,
         login: membership.login.clone(),
@@ -48,18 +48,12 @@ pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> 
     })
 }
 
-/// Like [`link_settings`], with the observer master port, which only a running server needs.
-pub(crate) fn server_link_settings(membership: &Membership, port: Option<u16>) -> Result<LinkSettings, RunError> {
-    let connect_timeout = Duration::from_millis(membership.election.connect_timeout_ms.into());
-    // After this time, the leader and the observer have given up on each other anyway.
-    let stall_max = Duration::from_millis(membership.init_limit_ms.max(membership.sync_limit_ms));
-    let observer_master = port.map(|port| ObserverMasterSettings {
-        port,
-        connect_timeout,
-        stall_max,
-    });
-    Ok(LinkSettings {
-        observer_master,
-        ..link_settings(membership)?
+/// Returns the settings of the observer master port, if the member has one.
+fn observer_master(membership: &Membership) -> Option<ObserverMasterSettings> {
+    Some(ObserverMasterSettings {
+        port: membership.observer_master_port?,
+        connect_timeout: Duration::from_millis(membership.election.connect_timeout_ms.into()),
+        // After this time, the leader and the observer have given up on each other anyway.
+        stall_max: Duration::from_millis(membership.init_limit_ms.max(membership.sync_limit_ms)),
     })
 }

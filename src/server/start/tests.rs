@@ -62,7 +62,7 @@ fn starts_and_stops(layout: &str) {
     let plan = tuning::plan(&Machine::read(), &options).unwrap();
 
     let stop = Stop::default();
-    let context = ExecutorContext::new(config, AddedSettings::new(&[]), &plan, stop.clone()).unwrap();
+    let context = ExecutorContext::new(config, &plan, stop.clone()).unwrap();
     let server = thread::spawn(move || {
         let locks = claim_data(&context.config)?;
         file_guard::protect(locks, || {

@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use config::{AddedSettings, Config, Define, LoadedConfig};
+use config::{Config, Define};
 use data_dir::host::FixedLimits;
 use data_dir::recovery::read_ahead::LoadThreads;
 use server::replica::member::ROLL_OVER_AT;
@@ -98,8 +98,6 @@ pub struct Deployment {
 /// What a server starts with once its configuration is loaded.
 pub(super) struct LoadedServer {
     pub config: Config,
-    pub added: AddedSettings,
-    pub member_list_text: Option<String>,
     pub plan: Plan,
 }
 
@@ -232,12 +230,10 @@ impl Deployment {
         let text = self.config_text(node, members, data_dir);
         let my_id = (self.claimed_node(node) + 1).to_string();
         let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &my_id, &self.defines());
-        let LoadedConfig {
-            mut config, effective, ..
-        } = loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}"));
+        let loaded = loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}"));
 
-        let mut added = AddedSettings::new(&effective);
-        added.data_limit_bytes.get_or_insert(self.data_limit_bytes);
+        let mut config = loaded.config;
+        config.local.limits.data_bytes.get_or_insert(self.data_limit_bytes);
         // A real server takes the version from the name of its dynamic configuration file.
         if let Some(membership) = &mut config.membership {
             membership.version = members.version();
@@ -245,14 +241,7 @@ impl Deployment {
         config.local.storage.segment_size_kib = self.segment_kib;
 
         let plan = self.plan_threads(&config);
-        let membership = config.membership.as_ref();
-        let member_list_text = membership.map(|membership| config::member_list_text(membership, &effective));
-        LoadedServer {
-            config,
-            added,
-            member_list_text,
-            plan,
-        }
+        LoadedServer { config, plan }
     }
 
     /// Returns the `zoo.cfg` of `node`.

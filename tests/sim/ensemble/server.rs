@@ -275,23 +275,14 @@ async fn check_exit(serving: impl Future<Output = Result<(), String>>, node: Nod
 
 /// Runs the server until it stops. An error has the text that an operator would read.
 async fn serve(loaded: LoadedServer, stop: Stop, backup_position: Option<u64>) -> Result<(), String> {
-    let LoadedServer {
-        config,
-        added,
-        member_list_text,
-        plan,
-    } = loaded;
+    let LoadedServer { config, plan } = loaded;
     // A real server creates the directory when it locks it.
     let disk = SimHost::disk();
     let paths = DataPaths::new(&config);
     disk.create_dir(&paths.base).await.map_err(|error| error.to_string())?;
     disk.wait_for_orphans().await;
 
-    let context = ExecutorContext::new(config, added, &plan, stop).map_err(|error| with_cause(&error))?;
-    let context = ExecutorContext {
-        member_list_text,
-        ..context
-    };
+    let context = ExecutorContext::new(config, &plan, stop).map_err(|error| with_cause(&error))?;
     let positions = context.backups.positions.clone();
     let report_position = async {
         if let Some(after) = backup_position.map(ids::Zxid::from_u64) {

@@ -93,6 +93,7 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
         quorum_port: 2888,
         election_port: 3888,
         client: Some((client_host, client_port)),
+        secure_client: None,
     };
 
     assert_eq!(ensemble.member(Sid::new(3)), Some(&observer));
@@ -482,11 +483,19 @@ fn a_standalone_server_does_not_show_the_settings_of_members() {
 }
 
 #[test]
+fn zero_or_less_disables_the_observer_master_port() {
+    for (value, port) in [("2191", Some(2191)), ("0", None), ("-1", None)] {
+        let lines = format!("{ENSEMBLE}\nobserverMasterPort={value}");
+        assert_eq!(membership(&member(&lines, "1")).observer_master_port, port, "{value}");
+    }
+}
+
+#[test]
 fn the_exchanged_list_has_every_members_secure_port() {
     let lines = "initLimit=10\nsyncLimit=5\nserver.1=a:1:2\nserver.2=b:1:2;3;4\nserver.3=c:1:2;;[::3]:4";
     let loaded = member(lines, "1").load(&[]).unwrap();
 
-    let text = crate::member_list_text(&loaded.config.membership.unwrap(), &loaded.effective);
+    let text = loaded.config.membership.unwrap().text();
 
     let expected = "server.1=a:1:2:participant\nserver.2=b:1:2:participant;0.0.0.0:3;0.0.0.0:4\n\
         server.3=c:1:2:participant;;[::3]:4\nversion=0";

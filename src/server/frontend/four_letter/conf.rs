@@ -113,7 +113,7 @@ impl Reporter<'_> {
         let mut list = self.ensemble_text();
         // The tree has no list until the member has had a leader.
         if list.is_empty() {
-            list = membership.text();
+            list = membership.text_without_secure_clients();
         }
         Some(format!("serverId={}\n{list}\n", membership.my_id.to_u64()))
     }

@@ -86,7 +86,7 @@ impl Responder<'_> {
                 execution.acl(&request.path)
             }
             OpCode::MultiRead => {
-                let limits = config::multi_read_limits(&self.context.settings.added);
+                let limits = self.context.settings.config.local.multi_read;
                 execution.multi_read(permit.xid, body, self.conn.extensions(), limits, recorded)
             }
             other => unreachable!("the reply to {other:?} is never long"),
