@@ -1,14 +1,14 @@
 //! Manages election-port connections: which servers to dial, which of two connections to keep, and what to send next.
 //!
-//! A pending notification or an incoming knock triggers `Dial`. After `on_dialled`, the manager emits `Introduce` and
+//! A pending notification or a dial-back request triggers `Dial`. After `on_dialled`, the manager emits `Introduce` and
 //! then the queued notification. The caller maps incoming frames to a server with `sid_of` and passes them to the
 //! election, along with `Reachability` changes.
 //!
 //! Invariant: each server has at most one connection (dialled by the larger sid), one dial in progress, and one unsent
 //! notification (the newest). The number of unknown peers is bounded.
 //!
-//! The smaller sid only *knocks*: it dials, sends its initial message and disconnects, and the larger sid dials back.
-//! Both sides prefer the newer connection, which repairs half-open ones.
+//! The smaller sid only sends a *dial-back request*: it dials, sends its initial message and disconnects. The larger sid
+//! then dials back. Both sides prefer the newer connection, which repairs half-open ones.
 //!
 //! Java redials only when the election resends its vote, which backs off to a minute. During an election, Ringkeeper
 //! redials with a backoff from 50 ms to one second. A restarted server is thus found quickly, and a dead one costs one
@@ -33,7 +33,7 @@ use peer::{DialCause, RemoteServer};
 
 /// The maximum number of unknown peers (servers in no configuration) that are connected or being dialled back.
 const UNKNOWN_PEERS_MAX: usize = 256;
-/// How long a server has to dial back before it is knocked again. This is long because a knock makes Java drop a
+/// How long a server has to dial back before the request is repeated. This is long because a request makes Java drop a
 /// working connection.
 const DIAL_BACK_TIMEOUT_MS: i64 = 1000;
 /// How long a notification may go unanswered during an election before its connection is replaced. The connection may
@@ -249,7 +249,7 @@ impl ElectionConnManager {
     }
 
     /// Returns the connection to `sid`. If there is none, this server dials, provided that it has the larger id. It
-    /// does not knock, because a knock could destroy the connection that `sid` is establishing at the same time.
+    /// requests no dial-back, because that could destroy the connection that `sid` is establishing at the same time.
     pub fn keep_connected(
         &mut self,
         sid: Sid,
@@ -274,7 +274,7 @@ impl ElectionConnManager {
             return;
         };
         peer.is_dialling = false;
-        peer.has_knocked = false;
+        peer.has_requested_dial_back = false;
         peer.failures = 0;
 
         if sid < self.me {
@@ -285,8 +285,8 @@ impl ElectionConnManager {
             out.push(ElectionConnAction::Introduce { conn });
             peer.attach(conn, now, out);
         } else {
-            // This server has the smaller id, so the dial is only a knock. An accepted knock does not prove that the
-            // peer is alive; only its dial-back does (see `on_closed`). An introduction makes the peer drop its
+            // This server has the smaller id, so the dial only requests a dial-back. An accepted request does not prove
+            // that the peer is alive; only its dial-back does (see `on_closed`). An introduction makes the peer drop its
             // connection to this server, so none is sent if that connection already exists.
             if peer.link.is_none() {
                 out.push(ElectionConnAction::Introduce { conn });
@@ -304,11 +304,11 @@ impl ElectionConnManager {
             return;
         };
         peer.is_dialling = false;
-        if peer.has_knocked {
-            // The peer knocked during the failed dial, so it is alive, and the dial may have gone to an outdated
-            // address. Dial again at once, starting with the address that the peer has advertised.
-            peer.has_knocked = false;
-            self.dial(sid, DialCause::Knock, out);
+        if peer.has_requested_dial_back {
+            // The peer requested a dial-back during the failed dial, so it is alive, and the dial may have gone to an
+            // outdated address. Dial again at once, starting with the address that the peer has advertised.
+            peer.has_requested_dial_back = false;
+            self.dial(sid, DialCause::DialBackRequest, out);
         } else {
             peer.not_before = now.plus(self.timing.delay_ms(peer.failures));
             peer.failures = peer.failures.saturating_add(1);
@@ -348,13 +348,13 @@ impl ElectionConnManager {
             // The larger sid has dialled, so this is the connection to keep.
             peer.attach(conn, now, out);
         } else {
-            // This is a knock, so the peer has no connection.
+            // This is a dial-back request, so the peer has no connection.
             peer.disconnect(out);
             out.push(ElectionConnAction::Close { conn });
             if peer.is_dialling {
-                peer.has_knocked = true;
+                peer.has_requested_dial_back = true;
             } else {
-                self.dial(sid, DialCause::Knock, out);
+                self.dial(sid, DialCause::DialBackRequest, out);
             }
         }
         self.remove_idle_unknown(sid);
@@ -389,8 +389,8 @@ impl ElectionConnManager {
         peer.postpone_dial(now.plus(delay_ms));
 
         if self.is_looking && !peer.is_unknown() {
-            // The peer may have replaced a young connection with one that we are about to accept. A knock would destroy
-            // that one.
+            // The peer may have replaced a young connection with one that we are about to accept. A dial-back request
+            // would destroy that one.
             if !is_settled && sid > self.me {
                 peer.postpone_dial(now.plus(self.timing.retry_min_ms));
             }

@@ -15,8 +15,8 @@ use crate::vote::Notification;
 pub(super) enum DialCause {
     /// This server needs a connection to it.
     NoConnection,
-    /// It has knocked, and waits for the dial-back.
-    Knock,
+    /// It has requested a dial-back.
+    DialBackRequest,
 }
 
 /// A connection that carries notifications.
@@ -46,8 +46,8 @@ pub(super) struct RemoteServer {
     pub(super) next_address: usize,
     pub(super) link: Option<ElectionConn>,
     pub(super) is_dialling: bool,
-    /// The server knocked during our dial, which may be going to an outdated address.
-    pub(super) has_knocked: bool,
+    /// The server requested a dial-back during our dial, which may be going to an outdated address.
+    pub(super) has_requested_dial_back: bool,
     /// The earliest time for the next dial.
     pub(super) not_before: Millis,
     /// Whether a dial is scheduled for `not_before`.
@@ -92,7 +92,7 @@ impl RemoteServer {
     /// Returns the next address to dial. A dial-back starts with the advertised addresses, and other dials with the
     /// configured ones.
     pub(super) fn next_dial_address(&mut self, cause: DialCause) -> Option<DialAddress> {
-        if cause == DialCause::Knock {
+        if cause == DialCause::DialBackRequest {
             // The advertised addresses follow the configured ones.
             self.next_address = self.configured.len();
         }

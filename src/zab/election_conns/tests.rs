@@ -12,7 +12,7 @@ use crate::vote::{PeerState, Vote};
 
 /// The member that the server under test dials.
 const SMALLER: u64 = 1;
-/// The member that dials the server under test, which may only knock.
+/// The member that dials the server under test, which may only request a dial-back.
 const LARGER: u64 = 3;
 
 /// The default delays after consecutive failures.
@@ -189,7 +189,7 @@ fn a_message_for_a_smaller_sid_dials_it_and_stays_on() {
 }
 
 #[test]
-fn a_larger_sid_is_knocked_at_and_dials_back() {
+fn a_larger_sid_is_asked_to_dial_back() {
     let mut server = Server::new();
     assert_eq!(server.send(LARGER, 1), [dial(LARGER)]);
     assert_eq!(server.dialled(LARGER, CONN_A), [introduce(CONN_A), close(CONN_A)]);
@@ -198,7 +198,7 @@ fn a_larger_sid_is_knocked_at_and_dials_back() {
 }
 
 #[test]
-fn a_knock_is_closed_and_dialled_back_at_the_advertised_address() {
+fn a_dial_back_request_is_closed_and_answered_at_the_advertised_address() {
     let mut server = Server::new();
     let wildcard = address("0.0.0.0", 9);
     let moved = ElectionConnAction::Dial {
@@ -213,12 +213,12 @@ fn a_knock_is_closed_and_dialled_back_at_the_advertised_address() {
     assert_eq!(
         server.accept(SMALLER, CONN_C, &[wildcard]),
         [close(CONN_B), close(CONN_C), dial(SMALLER)],
-        "a knock means that the peer has no connection"
+        "a dial-back request means that the peer has no connection"
     );
 }
 
 #[test]
-fn a_knock_while_dialling_is_remembered() {
+fn a_dial_back_request_while_dialling_is_remembered() {
     let mut server = Server::new();
     server.send(SMALLER, 1);
     assert_eq!(server.accept(SMALLER, CONN_A, &[address("new", 9)]), [close(CONN_A)]);
@@ -251,14 +251,14 @@ fn a_new_connection_replaces_the_old_one() {
 }
 
 #[test]
-fn no_knock_is_sent_if_the_peer_connected_meanwhile() {
+fn no_dial_back_is_requested_if_the_peer_connected_meanwhile() {
     let mut server = Server::new();
     server.send(LARGER, 1);
     assert_eq!(server.accept(LARGER, CONN_B, &[]), [write(CONN_B, 1)]);
     assert_eq!(
         server.dialled(LARGER, CONN_A),
         [close(CONN_A)],
-        "a knock would make the peer drop the existing connection"
+        "a dial-back request would make the peer drop the existing connection"
     );
 }
 
@@ -350,11 +350,11 @@ fn connections_that_are_accepted_and_closed_are_retried_with_backoff() {
         assert_eq!(server.lose(conn), []);
     }
 
-    let knock = 20;
+    let request = 20;
     assert_eq!(
-        server.accept(SMALLER, knock, &[]),
-        [reachable(SMALLER), close(knock), dial(SMALLER)],
-        "a knock ends the backoff"
+        server.accept(SMALLER, request, &[]),
+        [reachable(SMALLER), close(request), dial(SMALLER)],
+        "a dial-back request ends the backoff"
     );
 }
 
@@ -424,7 +424,7 @@ fn a_lost_connection_is_redialled_only_during_an_election() {
 }
 
 #[test]
-fn a_knocked_peer_has_one_second_to_dial_back() {
+fn a_peer_has_one_second_to_dial_back() {
     let mut server = Server::new();
     server.begin_election();
     server.dialled(LARGER, CONN_A);

@@ -27,7 +27,7 @@ use crate::restored::RECOVERY_EPOCH_GAP;
 use crate::vote::Notification;
 
 /// The grace period as a multiple of `suspect_ms`, which gives 3 s by default. At a round trip of 200 ms, that is
-/// enough for the two connections that an answer may need (a knock and the dial-back, see `election_conns`), with TLS
+/// enough for the two connections that an answer may need (a dial-back and its request, see `election_conns`), with TLS
 /// and SASL. The period never exceeds `init_ms`.
 const GRACE_TIMEOUT_FACTOR: i64 = 6;
 

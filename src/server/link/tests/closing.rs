@@ -130,15 +130,15 @@ fn what_a_peer_sent_before_it_closed_arrives_though_nothing_can_be_sent_to_it() 
         let mut member = Member::listening().await;
         let mut peer = TcpStream::connect(member.address(MemberPort::Election)).unwrap();
         let socket = member.expect_accepted().await;
-        peer.write_all(b"knock").unwrap();
+        peer.write_all(b"hello").unwrap();
         drop(peer);
 
         // The first send causes a reset, and the second fails.
-        member.send(socket, "who is there?");
+        member.send(socket, "first");
         sleep(Duration::from_millis(5)).await;
-        member.send(socket, "who?");
+        member.send(socket, "second");
         let received = member.expect_bytes(socket, 5).await;
-        assert_eq!(received, b"knock");
+        assert_eq!(received, b"hello");
         member.expect_closed(socket).await;
         member.expect_nothing().await;
     });

@@ -124,8 +124,8 @@ fn a_certificate_with_the_members_name_is_accepted_at_a_new_address() {
     });
 }
 
-/// Regression: the end of a knock overtook its initial message if both arrived during the wait for a login. The member
-/// with the lowest id then never joined, whatever DNS had.
+/// Regression: the end of a dial-back request overtook its initial message if both arrived during the wait for a login.
+/// The member with the lowest id then never joined, whatever DNS had.
 #[test]
 #[ignore = "needs root"]
 fn a_member_joins_while_authentication_is_optional() {

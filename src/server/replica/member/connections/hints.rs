@@ -4,8 +4,8 @@
 //! A hint can be wrong too: behind NAT or a relay, a member connects from an address at which it does not listen. A
 //! failure of either way therefore makes the next dial prefer the other.
 //!
-//! Invariant: the address of a knock is a hint only for the election port, where a stranger is recognized before it has
-//! any effect. Callers add only listed members, which bounds the table.
+//! Invariant: the address of a dial-back request is a hint only for the election port, where another server is
+//! recognized before it has any effect. Callers add only listed members, which bounds the table.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ pub struct AddressHints {
 #[derive(Debug, Default)]
 struct Sightings {
     /// The address from which a server has asked for a dial-back under the member's id.
-    knocked_from: Option<IpAddr>,
+    dial_back_address: Option<IpAddr>,
     /// The far end of a connection on which the member has proved itself, to this member or to another.
     seen_at: Option<IpAddr>,
     preference: Preference,
@@ -44,7 +44,7 @@ impl AddressHints {
     pub fn for_dial(&self, sid: Sid, member_port: MemberPort, host: &str) -> Option<AddressHint> {
         let sightings = self.by_member.get(&sid)?;
         let address = match member_port {
-            MemberPort::Election => sightings.knocked_from.or(sightings.seen_at)?,
+            MemberPort::Election => sightings.dial_back_address.or(sightings.seen_at)?,
             MemberPort::Quorum | MemberPort::ObserverMaster => sightings.seen_at?,
         };
         // A connection from a loopback address has passed through a relay, or its member is on this host anyway.
@@ -59,24 +59,24 @@ impl AddressHints {
     }
 
     /// Records that a server at `address` has asked for a dial-back as `sid`.
-    pub fn on_knock(&mut self, sid: Sid, address: IpAddr) {
+    pub fn on_dial_back_request(&mut self, sid: Sid, address: IpAddr) {
         let sightings = self.by_member.entry(sid).or_default();
-        // The member may have moved again, or this is a stranger. Neither inherits the preference for the old address.
+        // The member may have moved again, or this is another server. Neither inherits the old address's preference.
         if sightings.seen_at.is_some_and(|seen| seen != address) {
             *sightings = Sightings::default();
         }
-        sightings.knocked_from = Some(address);
+        sightings.dial_back_address = Some(address);
     }
 
     /// Records that `sid` has proved itself on a connection to `address`, here or at another member.
     pub fn on_seen(&mut self, sid: Sid, address: IpAddr) {
         let sightings = self.by_member.entry(sid).or_default();
-        let is_still_doubted = sightings.seen_at == Some(address) && sightings.preference == Preference::Name;
-        if !is_still_doubted {
+        let keeps_preferring_name = sightings.seen_at == Some(address) && sightings.preference == Preference::Name;
+        if !keeps_preferring_name {
             sightings.preference = Preference::Neither;
         }
         sightings.seen_at = Some(address);
-        sightings.knocked_from = None;
+        sightings.dial_back_address = None;
     }
 
     /// Handles a failed dial that had `hint`. The server at the name may have failed the handshake, after it had kept
@@ -101,8 +101,8 @@ impl AddressHints {
         }
     }
 
-    /// Forgets the addresses of `sid`, because one has led to another server. That server may knock again.
-    pub fn on_misled(&mut self, sid: Sid) {
+    /// Forgets the addresses of `sid`, because one has led to another server. It may request a dial-back again.
+    pub fn on_wrong_peer(&mut self, sid: Sid) {
         if let Some(sightings) = self.by_member.get_mut(&sid) {
             *sightings = Sightings {
                 preference: Preference::Name,
@@ -146,7 +146,7 @@ mod tests {
         let mut hints = AddressHints::default();
         let fallback = Some(AddressHint::Fallback(ADDRESS));
 
-        hints.on_knock(MEMBER, ADDRESS);
+        hints.on_dial_back_request(MEMBER, ADDRESS);
         assert_eq!(election_hint(&hints), fallback);
         assert_eq!(hints.for_dial(MEMBER, MemberPort::Quorum, "one"), None);
 
@@ -156,13 +156,13 @@ mod tests {
     }
 
     #[test]
-    fn a_knock_from_another_address_does_not_inherit_the_preference_for_a_proven_one() {
+    fn a_request_from_another_address_does_not_inherit_the_preference_for_a_proven_one() {
         let mut hints = AddressHints::default();
         hints.on_seen(MEMBER, ADDRESS);
         hints.prefer_hint(MEMBER);
         assert_eq!(election_hint(&hints), Some(AddressHint::Replacement(ADDRESS)));
 
-        hints.on_knock(MEMBER, OTHER_ADDRESS);
+        hints.on_dial_back_request(MEMBER, OTHER_ADDRESS);
         assert_eq!(election_hint(&hints), Some(AddressHint::Fallback(OTHER_ADDRESS)));
     }
 
@@ -170,9 +170,9 @@ mod tests {
     #[test]
     fn a_hint_is_dialled_alone_once_before_it_is_forgotten() {
         let mut hints = AddressHints::default();
-        hints.on_knock(MEMBER, ADDRESS);
+        hints.on_dial_back_request(MEMBER, ADDRESS);
         hints.on_dial_failed(MEMBER, election_hint(&hints));
-        hints.on_knock(MEMBER, ADDRESS);
+        hints.on_dial_back_request(MEMBER, ADDRESS);
         assert_eq!(election_hint(&hints), Some(AddressHint::Replacement(ADDRESS)));
 
         hints.on_dial_failed(MEMBER, election_hint(&hints));
@@ -183,13 +183,13 @@ mod tests {
     #[test]
     fn the_address_of_a_relay_does_not_keep_overtaking_the_name() {
         let mut hints = AddressHints::default();
-        hints.on_knock(MEMBER, Ipv4Addr::new(127, 0, 0, 6).into());
+        hints.on_dial_back_request(MEMBER, Ipv4Addr::new(127, 0, 0, 6).into());
         assert_eq!(election_hint(&hints), None);
 
-        hints.on_knock(MEMBER, ADDRESS);
-        hints.on_misled(MEMBER);
+        hints.on_dial_back_request(MEMBER, ADDRESS);
+        hints.on_wrong_peer(MEMBER);
         assert_eq!(election_hint(&hints), None);
-        hints.on_knock(MEMBER, ADDRESS);
+        hints.on_dial_back_request(MEMBER, ADDRESS);
         assert_eq!(election_hint(&hints), Some(AddressHint::LastResort(ADDRESS)));
 
         hints.on_seen(MEMBER, ADDRESS);

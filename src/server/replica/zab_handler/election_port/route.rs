@@ -130,7 +130,7 @@ impl Route {
         let Some(listed) = member.address_of(sid) else { return };
         let is_listed = |address: &DialAddress| address.is_wildcard() || address.host == listed.host;
         if sid < member.me() && advertised.iter().any(is_listed) {
-            member.connections.hints.on_knock(sid, self.address);
+            member.connections.hints.on_dial_back_request(sid, self.address);
         }
     }
 
@@ -203,7 +203,7 @@ impl Route {
     fn prefer_other_origin(self, member: &mut Member, sid: Sid) {
         match self.origin {
             Origin::Name if member.address_of(sid).is_some() => member.connections.hints.prefer_hint(sid),
-            Origin::Hint => member.connections.hints.on_misled(sid),
+            Origin::Hint => member.connections.hints.on_wrong_peer(sid),
             Origin::Name | Origin::Accepted => {}
         }
     }
