@@ -48,7 +48,7 @@ use runtime::{Task, work};
 use security::certificates::Certificates;
 use shared::channels::{BackupChannels, NodeQuery, NodeView};
 use shared::polling::Polling;
-use shared::{PasswordPolicy, Shared};
+use shared::{MemberLease, PasswordPolicy, Shared};
 use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
 use storage::segment::Format;
@@ -124,6 +124,9 @@ impl ExecutorContext {
     pub fn new(config: Config, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
         let frontend_count = plan.holders(Role::Serve).count();
         let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
+        if config.membership.is_none() {
+            shared.lease = MemberLease::standalone();
+        }
         shared.polling = Polling::new(polling::rule(&config, plan));
         if !config.local.auth.allows_secret_passwords {
             shared.passwords = PasswordPolicy::new(PasswordKind::Computed);

@@ -42,7 +42,7 @@ impl LeaseCheck {
     #[inline]
     pub fn may_answer(&mut self) -> bool {
         let ends_at = self.shared.lease.ends_at();
-        let may_answer = ends_at == MemberLease::NEVER || self.is_read_only || clock::monotonic() < ends_at;
+        let may_answer = ends_at == MemberLease::UNLIMITED || self.is_read_only || clock::monotonic() < ends_at;
         if may_answer {
             self.is_logged = false;
         }

@@ -25,7 +25,7 @@ use proto::jute::{Reader, Record, Writer};
 use proto::record::{
     Acl, ConnectRequest, CreateRequest, ExistsRequest, GetDataRequest, ReplyHeader, Request, RequestHeader, xid,
 };
-use shared::Shared;
+use shared::{MemberLease, Shared};
 use tree::acl::AclList;
 use tree::code::Code;
 use tree::request::CreateKind;
@@ -191,7 +191,9 @@ impl Harness {
         let frontend_index = 0;
         let frontend_count = 1;
         let trace_mask = 0;
-        let shared = Arc::new(Shared::new(frontend_count, trace_mask));
+        let mut shared = Shared::new(frontend_count, trace_mask);
+        shared.lease = MemberLease::standalone();
+        let shared = Arc::new(shared);
         let context = Context::new((frontend_index, frontend_count), settings, tree, outlet, shared);
         Harness {
             frontend: Frontend::new(context),

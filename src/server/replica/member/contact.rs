@@ -56,11 +56,11 @@ impl Contact {
     /// Returns when the lease ends.
     pub fn lease_end(&self) -> Millis {
         if self.is_own_quorum {
-            return MemberLease::NEVER;
+            return MemberLease::UNLIMITED;
         }
         match self.contact_at {
             Some(at) => at.plus(self.sync_ms - self.margin_ms()),
-            None => Millis::new(i64::MIN),
+            None => MemberLease::EXPIRED,
         }
     }
 
@@ -188,7 +188,7 @@ mod tests {
     fn a_single_voter_has_contact_until_it_needs_another() {
         let mut contact = contact();
         contact.on_members(true, |_| true, Millis::new(0));
-        assert_eq!(contact.lease_end(), MemberLease::NEVER);
+        assert_eq!(contact.lease_end(), MemberLease::UNLIMITED);
         contact.on_members(false, |_| true, Millis::new(60_000));
         assert_eq!(contact.lease_end(), Millis::new(60_000 + LEASE_MS));
     }

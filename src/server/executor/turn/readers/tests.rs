@@ -11,7 +11,7 @@ use net::buffer::Pool;
 use net::listener::{ListenAddress, ListenOptions, Listener};
 use proto::record::ConnectRequest;
 use runtime::{Driver, Executor};
-use shared::Shared;
+use shared::{MemberLease, Shared};
 use tree::tree::{Tree, TreeOptions};
 
 use super::*;
@@ -40,7 +40,9 @@ impl Server {
         let tree = Rc::new(RefCell::new(Tree::new(0, TreeOptions::default())));
         let (outlet, to_replica) = near(Rc::default());
         let (_, from_replica) = near(Rc::default());
-        let context = Context::new((0, 1), settings, tree, outlet, Arc::new(Shared::new(1, 0)));
+        let mut shared = Shared::new(1, 0);
+        shared.lease = MemberLease::standalone();
+        let context = Context::new((0, 1), settings, tree, outlet, Arc::new(shared));
         let roles = Roles::start(Some((Frontend::new(context), from_replica)), None, None, Rc::default());
 
         let pool = Pool::new();
