@@ -15,7 +15,7 @@ use rustix::process::getpid;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 use crate::task_limit::explain_thread;
-use crate::{environment, file_guard};
+use crate::{environment, held_lock};
 
 /// A thread of this age exits as soon as no call is queued. A limit on its idle time would not do: occasional calls wake
 /// the threads in turn, so all threads of a burst would stay, each with the free memory that the allocator keeps for it.
@@ -24,8 +24,8 @@ const LIFETIME: Duration = Duration::from_secs(10);
 /// A bounded set of threads, which are started on demand. Calls start in the order in which they were submitted.
 pub struct ThreadPool {
     shared: Arc<Shared>,
-    /// Whether each call holds its executor's [`file_guard`] until it ends.
-    holds_file_guard: bool,
+    /// Whether each call holds its executor's [`held_lock`] until it ends.
+    holds_lock: bool,
 }
 
 /// Why a call produced no result.
@@ -92,7 +92,7 @@ impl ThreadPool {
     /// first call it never rejects one, even if the process cannot start any more threads.
     pub(crate) fn persistent(name: &'static str, threads_max: usize) -> ThreadPool {
         ThreadPool {
-            holds_file_guard: true,
+            holds_lock: true,
             ..ThreadPool::new(name, threads_max, usize::MAX, IdlePolicy::OneStays)
         }
     }
@@ -109,7 +109,7 @@ impl ThreadPool {
         });
         ThreadPool {
             shared,
-            holds_file_guard: false,
+            holds_lock: false,
         }
     }
 
@@ -156,11 +156,11 @@ impl ThreadPool {
 
         self.start_thread_if_needed(&mut state)?;
 
-        let guard = self.holds_file_guard.then(file_guard::current);
+        let lock = self.holds_lock.then(held_lock::current);
         state.calls += 1;
         state.queue.push_back(Box::new(move || {
             call();
-            drop(guard);
+            drop(lock);
         }));
         // Unlock before notifying. Otherwise the woken thread would immediately block on the lock.
         drop(state);

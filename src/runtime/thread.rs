@@ -5,7 +5,7 @@ use std::{io, process, thread};
 use futures_channel::oneshot;
 
 use crate::task_limit::explain_thread;
-use crate::{Executor, environment, file_guard};
+use crate::{Executor, environment, held_lock};
 
 /// The exit code after a panic on an executor's thread. It is the same as for a panic on the main thread.
 const PANIC_EXIT: i32 = 101;
@@ -33,10 +33,10 @@ where
         let run = async move { drop(sender.send(main().await)) };
         environment.start_executor(name, Box::pin(run));
     } else {
-        let file_guard = file_guard::current();
+        let lock = held_lock::current();
         let run = move || {
             let _guard = ExitOnPanic;
-            let result = file_guard::hold(file_guard, || create()?.run(main()));
+            let result = held_lock::hold(lock, || create()?.run(main()));
             drop(sender.send(result));
         };
         let name = name.chars().take(NAME_LEN_MAX).collect();

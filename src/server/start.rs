@@ -30,7 +30,7 @@ use process::error::RunError;
 use process::reload::{Reloader, Reloads};
 use process::signals::{Stop, StopReason};
 use process::systemd;
-use runtime::file_guard;
+use runtime::held_lock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use security::audit;
 use security::certificates::Certificates;
@@ -126,7 +126,7 @@ pub fn run_with(
 
     let ended = claim_data(&context.config).and_then(|(locks, watch)| {
         let serve = || block_on(run_executors::<OsHost>(plan, context, &dump));
-        file_guard::protect(locks, || zookeeper::while_watching(watch, &stop, serve))
+        held_lock::protect(locks, || zookeeper::while_watching(watch, &stop, serve))
     });
     restore_gate.on_stopped();
     if let Some(audit) = &audit {

@@ -65,7 +65,7 @@ fn starts_and_stops(layout: &str) {
     let context = ExecutorContext::new(config, &plan, stop.clone()).unwrap();
     let server = thread::spawn(move || {
         let locks = claim_data(&context.config)?;
-        file_guard::protect(locks, || {
+        held_lock::protect(locks, || {
             block_on(run_executors::<OsHost>(&plan, context, &ThreadDump::default()))
         })
     });
@@ -128,7 +128,7 @@ fn the_directory_stays_locked_until_a_stalled_write_has_ended() {
     };
 
     let locks = vec![DirLock::take(directory.path()).unwrap()];
-    let ended = file_guard::protect(locks, || {
+    let ended = held_lock::protect(locks, || {
         let create = || Ok(Executor::new(Some(Driver::Epoll))?);
         block_on(
             runtime::start_executor("log", create, fail_during_write)
