@@ -103,8 +103,7 @@ where
 {
     /// Starts the log's background tasks, which are needed on whichever executor it runs.
     pub(crate) fn spawn(&self, pacer: Pacer) {
-        self.store
-            .share_snapshots(Arc::clone(&self.shared.scrubbing.file_guard));
+        self.store.share_snapshots(Arc::clone(&self.shared.file_guard));
         self.publish_room();
         runtime::spawn(self.clone().sync(pacer)).detach();
         runtime::spawn(self.clone().mark_when_idle()).detach();

@@ -3,18 +3,20 @@
 //!
 //! Invariant: a snapshot is registered before it gets its name, so the guard never mistakes it for a foreign one.
 
+mod handshake;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use handshake::{ExitStatus, SnapshotHandshake};
 
 /// The file guard's shared state.
 #[derive(Debug, Default)]
 pub struct FileGuard {
     dirs: Mutex<BTreeMap<PathBuf, SnapshotDir>>,
-    awaits_snapshot: AtomicBool,
-    is_writing_snapshot: AtomicBool,
-    has_ended: AtomicBool,
+    /// The progress of a snapshot that replaces lost files.
+    pub handshake: SnapshotHandshake,
 }
 
 /// The server's own snapshots in one directory.
@@ -80,37 +82,6 @@ impl FileGuard {
     /// Forgets a directory that the server no longer uses.
     pub fn forget(&self, dir: &Path) {
         self.dirs().remove(dir);
-    }
-
-    /// Returns whether a restart would lack data until the next snapshot is written. That snapshot must not wait for
-    /// the log, which is not synced meanwhile.
-    pub fn awaits_snapshot(&self) -> bool {
-        self.awaits_snapshot.load(Ordering::Relaxed)
-    }
-
-    /// Sets the result of [`awaits_snapshot`](FileGuard::awaits_snapshot).
-    pub fn set_awaits_snapshot(&self, is_waiting: bool) {
-        self.awaits_snapshot.store(is_waiting, Ordering::Relaxed);
-    }
-
-    /// Returns whether the replica is writing a snapshot.
-    pub fn is_writing_snapshot(&self) -> bool {
-        self.is_writing_snapshot.load(Ordering::Relaxed)
-    }
-
-    /// Publishes that the replica has begun or stopped writing a snapshot.
-    pub fn set_writing_snapshot(&self, is_writing: bool) {
-        self.is_writing_snapshot.store(is_writing, Ordering::Relaxed);
-    }
-
-    /// Returns whether the guard of a stopping server has made its last check, and so will request no more snapshots.
-    pub fn has_ended(&self) -> bool {
-        self.has_ended.load(Ordering::Relaxed)
-    }
-
-    /// Publishes that the guard has made its last check.
-    pub fn set_ended(&self) {
-        self.has_ended.store(true, Ordering::Relaxed);
     }
 
     fn dirs(&self) -> MutexGuard<'_, BTreeMap<PathBuf, SnapshotDir>> {

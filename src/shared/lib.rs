@@ -1,8 +1,9 @@
 //! The limits, counters and observations that the executors and the admin thread share. Each part of [`Shared`] has its
 //! own module, which states how current its values are. The admin thread sends its requests through [`channels`].
 //!
-//! Invariant: protocol state is not kept here. Whatever decides about a member's data, its member list or what it
-//! announces to clients travels in messages, in order with the transactions.
+//! Invariant: the state of replication is not kept here. Whatever decides about a member's data, its member list or what
+//! it announces to clients travels in messages, in order with the transactions. Two safety rules are kept here, because
+//! they must work while those messages are held up: the [`MemberLease`], and the handshake of the [`file_guard`].
 //!
 //! An ordinary request costs only relaxed loads here.
 
@@ -26,6 +27,7 @@ pub mod replica_progress;
 pub mod scrubbing;
 pub mod shedding;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use metrics::Metrics;
@@ -39,6 +41,7 @@ pub use counters::{Counters, PlainConnections};
 use data_limit::DataLimit;
 use disk_space::DiskSpace;
 pub use durable_report::DurableReport;
+use file_guard::FileGuard;
 pub use lease::MemberLease;
 pub use log_pressure::{LogPressure, LogRoom};
 pub use observations::Observations;
@@ -70,6 +73,8 @@ pub struct Shared {
     pub commit_point: commit_point::CommitPoint,
     /// The scrubber's metrics, requests and findings.
     pub scrubbing: Scrubbing,
+    /// The server's own snapshots, and the progress of one that replaces lost files.
+    pub file_guard: Arc<FileGuard>,
     /// The state of draining and rebalancing.
     pub shedding: Shedding,
     /// The limit on the size of the tree.
@@ -101,6 +106,7 @@ impl Shared {
             replica_progress: ReplicaProgress::default(),
             durable_report: DurableReport::default(),
             scrubbing: Scrubbing::default(),
+            file_guard: Arc::default(),
             shedding: Shedding::new(frontend_count),
             data_limit: DataLimit::default(),
             client_limits: ClientLimits::default(),

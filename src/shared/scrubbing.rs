@@ -4,15 +4,13 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ids::Zxid;
 use metrics::families::gauge;
 use metrics::{Counter, Metrics};
 use runtime::request_channel::RequestChannel;
 use storage::disk::{Disk, Metadata};
-
-use crate::file_guard::FileGuard;
 
 /// The scrubber's shared state.
 #[derive(Debug, Default)]
@@ -28,11 +26,9 @@ pub struct Scrubbing {
     /// Whether a pass is in progress.
     is_running: AtomicBool,
     /// Requests a new snapshot at this zxid or later, and returns its path. The reply is `None` if the tree has not
-    /// reached the zxid. There is no reply if the snapshot was not written.
+    /// reached the zxid. There is no reply if the snapshot was not written. The file guard uses this channel too.
     pub snapshots: RequestChannel<Zxid, Option<PathBuf>>,
     damaged_snapshots: Mutex<Vec<SnapshotFile>>,
-    /// The state of the file guard, which requests snapshots in the same way.
-    pub file_guard: Arc<FileGuard>,
 }
 
 impl Scrubbing {

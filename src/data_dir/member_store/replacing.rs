@@ -52,7 +52,10 @@ where
             replacement = Some(covered.map_or(Replacement::Segment, |seq| Replacement::Snapshot(Zxid::from_u64(seq))));
         }
 
-        self.guard().set_awaits_snapshot(covered.is_some());
+        match covered {
+            Some(_) => self.guard().handshake.begin_waiting(),
+            None => self.guard().handshake.end_waiting(),
+        }
         let was_waiting = self.restoration.replacement.replace(replacement).is_some();
         match first {
             Some(first) if !was_waiting => tracing::error!(

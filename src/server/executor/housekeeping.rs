@@ -343,7 +343,7 @@ impl<H: Host> Housekeeping<H> {
     async fn wait_for_urgent_retry(&self) {
         loop {
             sleep(URGENT_RETRY_DELAY).await;
-            if self.shared.scrubbing.file_guard.awaits_snapshot() {
+            if self.shared.file_guard.handshake.awaits_snapshot() {
                 return;
             }
         }
@@ -358,7 +358,7 @@ impl<H: Host> Housekeeping<H> {
         let started = runtime::now();
 
         let dir = guard.dir();
-        let file_guard = &self.shared.scrubbing.file_guard;
+        let file_guard = &self.shared.file_guard;
         let head = match snapshots::write(H::disk(), &self.tree, &dir, &guard, file_guard).await {
             Ok(Outcome::Complete(head)) => head,
             Ok(Outcome::Abandoned(Interruption::Transfer)) => {
@@ -374,7 +374,7 @@ impl<H: Host> Housekeeping<H> {
                 return SnapshotAttempt::Failed;
             }
             Err(error) => {
-                let (situation, delay) = if file_guard.awaits_snapshot() {
+                let (situation, delay) = if file_guard.handshake.awaits_snapshot() {
                     ("do not stop the server, because a restart needs it", URGENT_RETRY_DELAY)
                 } else {
                     ("the log still has all transactions", RETRY_DELAY)
@@ -433,7 +433,7 @@ impl<H: Host> Housekeeping<H> {
         }
         let guard = self.snapshot_control.begin().await;
         let dir = guard.dir();
-        if has_foreign_snapshots(&H::disk(), &dir, &self.shared.scrubbing).await {
+        if has_foreign_snapshots(&H::disk(), &dir, &self.shared.file_guard).await {
             return;
         }
         let kept = retention.snapshots as usize;

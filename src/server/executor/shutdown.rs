@@ -12,6 +12,7 @@ use process::signals::StopReason;
 use runtime::clock::Now;
 use runtime::notify::Notify;
 use runtime::{sleep, timeout};
+use shared::file_guard::ExitStatus;
 
 use super::turn::Roles;
 use super::{ExecutorState, LogRole};
@@ -70,10 +71,14 @@ impl<H: Host> ExecutorState<H> {
         if !self.roles.as_ref().is_some_and(|roles| roles.has_replica()) {
             return Ok(());
         }
-        let guard = &self.context.shared.scrubbing.file_guard;
+        let handshake = &self.context.shared.file_guard.handshake;
         let deadline = runtime::now() + drain_timeout;
-        let is_saving = || guard.awaits_snapshot() && guard.is_writing_snapshot();
-        while !guard.has_ended() && (runtime::now() < deadline || is_saving()) {
+        let must_stay = || match handshake.exit_status() {
+            ExitStatus::Checking => runtime::now() < deadline,
+            ExitStatus::Saving => true,
+            ExitStatus::Done => false,
+        };
+        while must_stay() {
             self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }

@@ -93,7 +93,7 @@ pub async fn check_before_exit<D: Disk>(
     };
     let give_up = async {
         sleep(timeout).await;
-        let is_saving = || is_replacing.get() && shared.scrubbing.file_guard.is_writing_snapshot();
+        let is_saving = || is_replacing.get() && shared.file_guard.handshake.is_writing_snapshot();
         while store.file_status() == FileStatus::Restoring || is_saving() {
             sleep(EXIT_POLL_INTERVAL).await;
         }
@@ -105,7 +105,7 @@ pub async fn check_before_exit<D: Disk>(
     };
 
     let is_complete = future::or(restore, give_up).await;
-    shared.scrubbing.file_guard.set_ended();
+    shared.file_guard.handshake.end_last_check();
     if is_complete {
         return Ok(());
     }

@@ -127,6 +127,18 @@ pub struct SnapshotControl {
     pub(super) spooler: Spooler,
 }
 
+/// Whether a snapshot must wait until the log is durable up to its zxid.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LogWait {
+    /// The log is durable that far, or the snapshot is being abandoned.
+    Needless,
+    /// The snapshot is ahead of the log. After a crash, recovery would conclude that the log had lost its end.
+    Required,
+    /// The snapshot is ahead of the log, but the file guard has stopped the log's syncs until the snapshot exists.
+    /// Completing it loses nothing, because recovery would fail without it too.
+    Waived,
+}
+
 /// An amount of log.
 #[derive(Clone, Copy, Default)]
 struct LogGrowth {
@@ -396,20 +408,29 @@ impl SnapshotGuard<'_> {
         self.control.dir.borrow().clone()
     }
 
-    /// Waits until the log is durable up to `zxid`, or the work must stop.
-    ///
-    /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end. That
-    /// does not matter while the file guard waits for the snapshot, because recovery would fail without it too.
+    /// Waits until the log allows a snapshot at `zxid` to be completed, or the work must stop.
     async fn wait_for_log(&self, zxid: Zxid, file_guard: &FileGuard) {
-        if self.control.is_ahead_of_log(zxid) && self.interruption().is_none() {
+        if self.log_wait(zxid, file_guard) != LogWait::Needless {
             self.control.log.post(ToLog::RequireSync);
             self.control.log.dispatch();
         }
-        while self.control.is_ahead_of_log(zxid) && self.interruption().is_none() && !file_guard.awaits_snapshot() {
+        while self.log_wait(zxid, file_guard) == LogWait::Required {
             self.control.space.awaits_log.set(true);
             self.control.wake_writer.wait().await;
         }
         self.control.space.awaits_log.set(false);
+    }
+
+    /// Decides whether a snapshot at `zxid` must wait for the log.
+    fn log_wait(&self, zxid: Zxid, file_guard: &FileGuard) -> LogWait {
+        let is_abandoned = self.interruption().is_some();
+        if is_abandoned || !self.control.is_ahead_of_log(zxid) {
+            LogWait::Needless
+        } else if file_guard.handshake.awaits_snapshot() {
+            LogWait::Waived
+        } else {
+            LogWait::Required
+        }
     }
 
     /// Whether the writer, which has written `written_bytes`, must work at full speed.
@@ -451,9 +472,9 @@ pub async fn write<D: Disk>(
     space.is_wanted.set(false);
 
     let head = tree.borrow_mut().begin_snapshot();
-    file_guard.set_writing_snapshot(true);
+    file_guard.handshake.begin_snapshot();
     let result = write_body(disk, tree, dir, &head, guard, file_guard).await;
-    file_guard.set_writing_snapshot(false);
+    file_guard.handshake.end_snapshot();
     space.written_bytes.set(0);
     space.failed_at.set(result.is_err().then(runtime::now));
     if let Err(WriteError::File(SnapshotError::NoSpace { .. })) = result {
@@ -504,7 +525,7 @@ async fn write_items<D: Disk>(
             return Ok(Outcome::Abandoned(interruption));
         }
 
-        let must_hurry = guard.must_hurry(&tree.borrow(), written) || file_guard.awaits_snapshot();
+        let must_hurry = guard.must_hurry(&tree.borrow(), written) || file_guard.handshake.awaits_snapshot();
         let factor = if must_hurry { CATCH_UP_FACTOR } else { 1 };
         let nodes = work::slice_len(SLICE_NODES) * factor;
         let progress = tree

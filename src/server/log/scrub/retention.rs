@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use runtime::blocking::ThreadPool;
-use shared::file_guard::Origin;
+use shared::file_guard::{FileGuard, Origin};
 use shared::scrubbing::{Scrubbing, SnapshotFile};
 use storage::Disk;
 use storage::scrub::verify_snapshot;
@@ -57,8 +57,7 @@ async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
 
 /// Returns whether `dir` is missing, or has snapshots that the file guard has yet to set aside. A purge would keep those
 /// instead of the server's own, or create the directory in a bare mount point.
-pub async fn has_foreign_snapshots(disk: &impl Disk, dir: &Path, scrubbing: &Scrubbing) -> bool {
-    let guard = &scrubbing.file_guard;
+pub async fn has_foreign_snapshots(disk: &impl Disk, dir: &Path, guard: &FileGuard) -> bool {
     let is_watched = guard.log_salt(dir).is_some();
     match disk.names_async(dir).await {
         Ok(names) => {
