@@ -28,7 +28,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
 use benches::experiments::volume::options::VolumeOptions;
-use benches::experiments::{Experiment, applications, counts, delay, months, pace, volume};
+use benches::experiments::{Experiment, applications, delay, months, pace, volume};
 use benches::layout::Layout;
 use benches::report::Report;
 use benches::server::Program;
@@ -187,23 +187,14 @@ fn main() -> ExitCode {
     let mut arguments = env::args().skip(1);
     let command = arguments.next();
     let operand = arguments.next();
-    let mut count = || {
-        arguments
-            .next()
-            .and_then(|count| count.parse::<u32>().ok())
-            .expect("the parent process passes a valid count")
-    };
     // nextest passes the name of an experiment, and one of them is also called `proxy`.
     let is_test = env::args().any(|argument| argument == "--nocapture");
     let result = match (command.as_deref(), operand) {
         (Some("server" | "proxy" | "backup" | "transfer-leader"), _) if !is_test => return ringkeeper::run(),
-        (Some(counts::STEPS), Some(operation)) => {
-            counts::steps(&operation, count());
-            Ok(())
-        }
         (Some("echo"), Some(address)) => parse_address(&address).and_then(echo::run),
         (Some(floor::COMMAND), Some(address)) => {
-            let members = count() as usize;
+            let members = arguments.next().and_then(|count| count.parse().ok());
+            let members = members.expect("the parent process passes a valid count");
             parse_address(&address).and_then(|address| floor::run(address, Path::new("."), members))
         }
         _ => list_or_measure(),

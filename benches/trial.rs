@@ -21,7 +21,7 @@ use crate::{Setup, process};
 /// The default number of znodes in a load.
 const NODES: u32 = 10_000;
 /// The number of phases before a load's first measurement: connecting, filling and warming up.
-pub const PHASES_BEFORE_MEASURING: usize = 3;
+const PHASES_BEFORE_MEASURING: usize = 3;
 
 /// One run of one experiment for one program.
 #[derive(Debug)]

@@ -4,7 +4,6 @@
 pub mod applications;
 pub mod busy;
 pub mod clickhouse;
-pub mod counts;
 pub mod delay;
 pub mod etcd;
 pub mod failover;
@@ -46,7 +45,6 @@ pub enum Experiment {
     Volume,
     Uneven,
     Applications,
-    Counts,
     Instructions,
     Idle,
     Million,
@@ -67,13 +65,7 @@ impl Experiment {
         match self {
             Self::Saturate | Self::Busy | Self::Unpipelined | Self::Pace | Self::Million => true,
             Self::Volume | Self::Uneven => true,
-            Self::Counts
-            | Self::Instructions
-            | Self::Idle
-            | Self::Snapshot
-            | Self::Growth
-            | Self::Tls
-            | Self::Proxy => members == 1,
+            Self::Instructions | Self::Idle | Self::Snapshot | Self::Growth | Self::Tls | Self::Proxy => members == 1,
             Self::Delay | Self::Applications | Self::Failover | Self::Faults | Self::Rejoin | Self::Clickhouse => {
                 members > 1
             }
@@ -117,7 +109,6 @@ impl Experiment {
             Self::Unpipelined => unpipelined::run(trial),
             Self::Instructions => instructions::run(trial),
             Self::Snapshot => snapshot::run(trial),
-            Self::Counts => counts::run(trial),
             Self::Idle => idle::run(trial),
             Self::Million => million::run(trial),
             Self::Failover => failover::run(trial),

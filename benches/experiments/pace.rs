@@ -10,6 +10,7 @@
 
 pub mod chart;
 pub mod results;
+mod system_calls;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use std::{io, iter, thread};
 use load::plan::Load;
 use load::workload::Pace;
 
-use super::{counts, failover};
+use super::failover;
 use crate::Setup;
 use crate::report::Report;
 use crate::server::{Program, Server};
@@ -142,7 +143,7 @@ impl<'r> Deployment<'r> {
         self.with_load(shape(Column::OneClient), self.setup.time * 2, |trial, mut load| {
             // Deleting the znodes would be counted too.
             load.keep = true;
-            counts::events(trial, &load, &self.servers, counts::SYSTEM_CALL)
+            system_calls::per_reply(trial, &load, &self.servers)
         })
     }
 

@@ -419,6 +419,7 @@ fn shell_scripts_pass_shellcheck() {
         "tests/run",
         "tests/quick",
         "tests/run-one",
+        "tests/cpu-time",
         "tests/apt-get",
         "tests/rustc",
         "tests/sim/coverage",

@@ -128,3 +128,26 @@ fn only_a_test_that_ran_is_recorded_as_passed() {
         assert_eq!(is_marked, ["skipped", "unselected"].contains(&outcome), "{test}");
     }
 }
+
+#[test]
+fn cpu_time_is_summed_by_folder() {
+    let results = TempDir::new().expect("a temporary directory can be made");
+    let file = results.path().join("outcomes");
+    let outcomes = [
+        "passed\tringkeeper::suite requests::protocol::first\t4.0\t1.0\t0.5\t\n",
+        "failed\tringkeeper::suite requests::second\t2.0\t1.0\t0.0\t\n",
+        "passed\tringkeeper-storage log::tests::third\t9.0\t8.0\t0.0\t\n",
+        "passed\tringkeeper-benches::bench/cluster pace\t1.0\t0.5\t0.0\t\n",
+    ];
+    fs::write(&file, outcomes.concat()).expect("the test owns the directory");
+
+    let finished = run(Command::new(script("cpu-time")).arg(&file), LIMIT).expect_success("cpu-time");
+    let rows: Vec<&str> = finished.stdout.lines().skip(1).map(str::trim).collect();
+    let expected = [
+        "11.0     16.0      4  in total",
+        "8.0      9.0      1  storage",
+        "2.5      6.0      2  tests/suite/requests",
+        "0.5      1.0      1  benches",
+    ];
+    assert_eq!(rows, expected);
+}
