@@ -7,8 +7,8 @@
 //! Invariant: each server has at most one connection (dialled by the larger sid), one dial in progress, and one unsent
 //! notification (the newest). The number of unknown peers is bounded.
 //!
-//! The smaller sid only sends a *dial-back request*: it dials, sends its initial message and disconnects. The larger sid
-//! then dials back. Both sides prefer the newer connection, which repairs half-open ones.
+//! The smaller sid only sends a *dial-back request*: it dials, sends its initial message and disconnects. The larger
+//! sid then dials back. Both sides prefer the newer connection, which repairs half-open ones.
 //!
 //! Java redials only when the election resends its vote, which backs off to a minute. During an election, Ringkeeper
 //! redials with a backoff from 50 ms to one second. A restarted server is thus found quickly, and a dead one costs one
@@ -286,8 +286,8 @@ impl ElectionConnManager {
             peer.attach(conn, now, out);
         } else {
             // This server has the smaller id, so the dial only requests a dial-back. An accepted request does not prove
-            // that the peer is alive; only its dial-back does (see `on_closed`). An introduction makes the peer drop its
-            // connection to this server, so none is sent if that connection already exists.
+            // that the peer is alive; only its dial-back does (see `on_closed`). An introduction makes the peer drop
+            // its connection to this server, so none is sent if that connection already exists.
             if peer.link.is_none() {
                 out.push(ElectionConnAction::Introduce { conn });
                 peer.not_before = now.plus(DIAL_BACK_TIMEOUT_MS);
