@@ -18,10 +18,6 @@ pub(crate) const NO_PATH: &str = "";
 const DATA_INCONSISTENCY: i32 = -3;
 const CONNECTION_LOSS: i32 = -4;
 const OPERATION_TIMEOUT: i32 = -7;
-/// A phrase that marks the cause of an outage as a refusal by a running server, as opposed to no response.
-/// [`describe_outage`] looks for it in the text. A separate field in `ClientError::Unreachable` would break users'
-/// patterns on that variant.
-pub(crate) const REFUSES_CLIENTS: &str = " refuses clients because ";
 
 /// Why an operation or a recipe failed. [`is`](ClientError::is) and [`code`](ClientError::code) give ZooKeeper's code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -132,15 +128,6 @@ pub(crate) fn describe_from(descriptions: &[(Code, &str)], code: i32) -> String 
     }
 }
 
-/// Describes why a client has no connection. `location` follows the summary.
-pub(crate) fn describe_outage(location: &str, cause: Option<&str>) -> String {
-    match cause {
-        Some(cause) if cause.contains(REFUSES_CLIENTS) => format!("no server accepts a session{location} ({cause})"),
-        Some(cause) => format!("no server responds{location} ({cause})"),
-        None => format!("no server responds{location}"),
-    }
-}
-
 impl ClientError {
     /// Creates the error for an operation on `path` that the server rejected.
     pub fn refused(code: i32, path: &str) -> ClientError {
@@ -227,7 +214,8 @@ impl fmt::Display for ClientError {
             ),
             ClientError::SessionExpired => f.write_str("the session has expired or was closed"),
             ClientError::Nonsense { path, problem } => write!(f, "{path}: {problem}"),
-            ClientError::Unreachable { cause } => f.write_str(&describe_outage("", cause.as_deref())),
+            ClientError::Unreachable { cause: None } => f.write_str("no server responds"),
+            ClientError::Unreachable { cause: Some(cause) } => write!(f, "no server accepts a session ({cause})"),
             ClientError::InvalidConnectString(error) => write!(f, "invalid connect string: {error}"),
             ClientError::LockLost { path } => {
                 write!(

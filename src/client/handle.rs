@@ -30,7 +30,7 @@ use tree::code::Code;
 use crate::chroot::Chroot;
 use crate::connect_string::Address;
 use crate::core::{Core, Failure, Reply, RequestId, SessionConfig, State};
-use crate::error::{ClientError, NO_PATH, describe_outage};
+use crate::error::{ClientError, NO_PATH};
 use crate::path;
 use crate::retry::RetryPolicy;
 use crate::servers::Servers;
@@ -134,10 +134,8 @@ impl Client {
     /// Returns why the last connection attempt failed.
     pub fn connect_error(&self) -> Option<Box<str>> {
         let session = self.shared.lock();
-        if let Some(refusal) = &session.refusal
-            && session.now < refusal.valid_until
-        {
-            return Some(refusal.cause.clone());
+        if let Some(refusal) = session.current_refusal() {
+            return Some(refusal.into());
         }
         session.wrong_port.clone().or_else(|| session.connect_error.clone())
     }
@@ -246,7 +244,13 @@ impl Client {
 
     /// Returns the message for a command that gets no connection to `servers`.
     pub fn describe_outage(&self, servers: impl fmt::Display) -> String {
-        describe_outage(&format!(" at {servers}"), self.connect_error().as_deref())
+        if let Some(refusal) = self.shared.lock().current_refusal() {
+            return format!("no server accepts a session at {servers} ({refusal})");
+        }
+        match self.connect_error() {
+            Some(cause) => format!("no server responds at {servers} ({cause})"),
+            None => format!("no server responds at {servers}"),
+        }
     }
 
     /// Returns a handle whose paths are absolute.

@@ -255,6 +255,12 @@ impl Session {
         Some((id, reply))
     }
 
+    /// Returns why a running server has refused the session, if it has done so recently.
+    pub fn current_refusal(&self) -> Option<&str> {
+        let refusal = self.refusal.as_ref()?;
+        (self.now < refusal.valid_until).then_some(&*refusal.cause)
+    }
+
     /// Like [`try_submit`](Session::try_submit), for a control request.
     pub fn try_submit_control(&mut self, request: &ControlRequest) -> Option<(RequestId, oneshot::Receiver<Answer>)> {
         if !self.core.has_room() {

@@ -9,7 +9,6 @@ use ids::Millis;
 
 use super::dial::spawn_blocking;
 use crate::connect_string::Address;
-use crate::error::REFUSES_CLIENTS;
 use crate::four_letter::send_command_with;
 use crate::handle::Client;
 use crate::survey::ServerStats;
@@ -59,7 +58,7 @@ impl RefusalCheck {
 fn query(client: &Client, server: &Address) -> Option<()> {
     let response = send_command_with(server, "srvr", client.tls()).ok().flatten()?;
     let reason = reason(&response, client.last_zxid_seen())?;
-    client.set_refusal(format!("{server}{REFUSES_CLIENTS}{reason}"), VALID_MS);
+    client.set_refusal(format!("{server} refuses clients because {reason}"), VALID_MS);
     Some(())
 }
 
