@@ -16,13 +16,8 @@ use crate::connect_string::Address;
 use crate::four_letter::send_command;
 use crate::threads;
 
-/// The key in [`ServerStats::monitored`] for the reason why a server refuses writes, which `srvr` reports. The reason
-/// is stored there because a new field would break users' patterns on the struct.
+/// The key in [`ServerStats::monitored`] for the reason why a server refuses writes, which `srvr` reports.
 const WRITE_REFUSAL_KEY: &str = "writes_refused_reason";
-/// The key for a warning that `srvr` reports.
-const WARNING_KEY: &str = "warning";
-/// The key for the ids of the lagging members, which a leader's `srvr` reports.
-const LAGGING_KEY: &str = "lagging_members";
 
 /// The statistics that one server reports.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -50,6 +45,10 @@ pub struct ServerStats {
     pub disk_bytes: Option<u64>,
     /// Why the server accepts no sessions: `draining` or `leaderServes=no`. ZooKeeper does not report this.
     pub refusal: Option<String>,
+    /// What the server warns its operator of, with the next step. ZooKeeper does not report this.
+    pub warning: Option<String>,
+    /// The members that are connected to this leader, but are not in sync. ZooKeeper does not report this.
+    pub lagging_members: Vec<Sid>,
 }
 
 /// The statistics that a server reports for one client connection.
@@ -127,6 +126,11 @@ fn hex_number(text: Option<&str>) -> u64 {
     u64::from_str_radix(digits, 16).unwrap_or_default()
 }
 
+/// Parses a list such as `2,3`. An invalid id is skipped.
+fn member_ids(list: &str) -> Vec<Sid> {
+    list.split(',').filter_map(|id| id.parse().ok()).map(Sid::new).collect()
+}
+
 /// Adds up the sizes in the output of `dirs`. Returns `None` if it has none.
 fn total_size(dirs: &str) -> Option<u64> {
     let values = dirs.lines().filter_map(|line| line.split_once(": "));
@@ -150,12 +154,6 @@ impl ServerStats {
         if let Some(reason) = line("Refusing writes") {
             monitored.insert(WRITE_REFUSAL_KEY.to_owned(), reason.to_owned());
         }
-        if let Some(warning) = line("Warning") {
-            monitored.insert(WARNING_KEY.to_owned(), warning.to_owned());
-        }
-        if let Some(ids) = line("Lagging members") {
-            monitored.insert(LAGGING_KEY.to_owned(), ids.to_owned());
-        }
 
         let latency = line("Latency min/avg/max").unwrap_or_default();
         let mut after_minimum = latency.split('/').skip(1);
@@ -176,6 +174,8 @@ impl ServerStats {
             monitored,
             disk_bytes: total_size(sizes),
             refusal: line("Refusing clients").map(str::to_owned),
+            warning: line("Warning").map(str::to_owned),
+            lagging_members: line("Lagging members").map(member_ids).unwrap_or_default(),
         }
     }
 
@@ -189,21 +189,6 @@ impl ServerStats {
     #[doc(hidden)]
     pub fn write_refusal(&self) -> Option<&str> {
         self.monitored.get(WRITE_REFUSAL_KEY).map(String::as_str)
-    }
-
-    /// Returns what the server warns its operator of, with the next step.
-    #[doc(hidden)]
-    pub fn warning(&self) -> Option<&str> {
-        self.monitored.get(WARNING_KEY).map(String::as_str)
-    }
-
-    /// Returns whether this server leads, and reports in `srvr` that `member` is not in sync.
-    #[doc(hidden)]
-    pub fn reports_as_lagging(&self, member: Sid) -> bool {
-        let Some(ids) = self.monitored.get(LAGGING_KEY) else {
-            return false;
-        };
-        ids.split(',').any(|id| id.parse() == Ok(member.to_u64()))
     }
 
     /// Returns whether the server is being drained.

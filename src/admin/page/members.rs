@@ -327,7 +327,7 @@ fn add_leaders_view(member: &mut Value, status: &LearnerStatus) {
 fn add_polled_leaders_view(member: &mut Value, sid: Sid, leader: &ServerStats) {
     if let Some(state) = metric::<String>(leader, &format!("member_{}_state", sid.to_u64())) {
         member["state"] = json!(state);
-    } else if leader.reports_as_lagging(sid) {
+    } else if leader.lagging_members.contains(&sid) {
         member["state"] = json!(MemberState::Lagging.name());
     }
 }

@@ -227,7 +227,7 @@ fn print_warnings(servers: &[Address], responses: &[io::Result<ServerStats>]) {
         if let Some(reason) = write_refusal(stats) {
             errln!("warning: {server} refuses writes: {reason}");
         }
-        if let Some(warning) = stats.warning() {
+        if let Some(warning) = &stats.warning {
             errln!("warning: {server}: {warning}");
         }
     }

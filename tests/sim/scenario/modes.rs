@@ -118,7 +118,7 @@ fn a_member_that_restarts_standalone_warns_at_every_start() {
             server.restart(&[0]);
             server.assert_logged(0, WARNING);
             let stats = ServerStats::read(&server.four_letter(0, "srvr"), "", "");
-            assert!(stats.warning().is_some_and(|warning| warning.contains(WARNING)));
+            assert!(stats.warning.as_ref().is_some_and(|warning| warning.contains(WARNING)));
         }
     });
 }
