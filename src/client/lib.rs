@@ -27,6 +27,8 @@ pub mod handle;
 #[doc(hidden)]
 pub mod injected_bug;
 #[doc(hidden)]
+pub mod internal;
+#[doc(hidden)]
 pub mod kinds;
 pub mod members;
 #[doc(hidden)]
