@@ -14,8 +14,7 @@ use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
 use client::connect_string::Address;
-use client::core::SessionConfig;
-use client::sockets;
+use client::internal::{SessionConfig, sockets};
 use futures_lite::future;
 use rustix::process::{Pid, Signal, kill_process};
 use support::peers;

@@ -5,7 +5,7 @@
 
 use std::env;
 
-use client::core::frames::framed;
+use client::internal::framed;
 use proto::jute::encode;
 use proto::record::{Request, SetDataRequest};
 

@@ -8,9 +8,9 @@ use std::io;
 use std::time::Duration;
 
 use client::connect_string::Address;
+use client::internal::transport;
 use client::members::client_address;
 use client::survey::ServerStats;
-use client::transport;
 use config::Config;
 use ids::Sid;
 use status::status_report::StatusReport;

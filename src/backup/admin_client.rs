@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::connect_string::Address;
-use client::transport;
-use client::wrong_port::{Port, diagnose};
+use client::internal::{Port, diagnose, transport};
 use http::client::Connection;
 use http::owner_proof::{CHALLENGE_PATH, Challenge, Endpoints, PROOF_HEADER};
 use hyper::body::{Bytes, Incoming};

@@ -2,9 +2,8 @@
 //!
 //! Invariant: a request that changes something is sent once. Every wait has a time limit.
 
-use client::error::ClientError;
-use client::handle::Client;
 use client::survey::{ClientConnectionStats, ServerStats};
+use client::{Client, ClientError};
 use futures_lite::future;
 use proto::record::{ControlReply, ControlRequest, NO_MEMBER};
 use tree::code::Code;

@@ -3,8 +3,8 @@
 //! Znodes are created in batches, parents first. Then the [sequence counters](crate::sequence) are restored, and last
 //! the [ACLs of protected parents](crate::staged_acl).
 
-use client::handle::Client;
-use client::znodes::{CreateMode, parent};
+use client::path::parent;
+use client::{Client, CreateMode};
 use indicatif::ProgressBar;
 use output::errln;
 use tree::acl::perms;

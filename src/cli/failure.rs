@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use client::core::Failure;
-use client::error::{ClientError, describe_code};
+use client::ClientError;
+use client::internal::{Failure, describe_code};
 use output::stdout::PrintError;
 use tree::code::Code;
 

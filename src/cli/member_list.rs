@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use client::handle::Client;
-use client::members;
+use client::{Client, members};
 use output::errln;
 use user_file::properties::{self, Property};
 use zab::change::MembershipChange;

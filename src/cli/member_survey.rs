@@ -9,9 +9,9 @@
 use std::slice;
 
 use client::connect_string::Address;
-use client::handle::Client;
+use client::internal::{sockets, transport};
 use client::survey::{ClientConnectionStats, ServerStats, clients, server_stats, survey};
-use client::{members, sockets, transport};
+use client::{Client, members};
 use ids::Sid;
 use proto::record::NO_MEMBER;
 use zab::config::{EnsembleConfig, MemberSpec};

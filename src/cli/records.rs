@@ -9,7 +9,7 @@ mod writing;
 
 use std::fmt;
 
-use client::znodes::CreateMode;
+use client::CreateMode;
 use output::errln;
 use proto::record::{Acl, CreateRequest, CreateTtlRequest, MultiOp};
 use tree::owner::Owner;

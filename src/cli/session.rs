@@ -4,11 +4,9 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
 use client::connect_string::ConnectString;
-use client::core::{Reply, SessionConfig, State};
-use client::error::ClientError;
-use client::handle::Client;
-use client::sockets::{self, Sessions};
-use client::znodes::Znode;
+use client::internal::sockets::{self, Sessions};
+use client::internal::{Reply, SessionConfig};
+use client::{Client, ClientError, State, Znode};
 use futures_lite::future;
 use output::{errln, outln};
 use proto::record::{Request, Stat};

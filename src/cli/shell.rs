@@ -15,8 +15,7 @@ mod script;
 
 use std::io::{self, IsTerminal};
 
-use client::handle::Events;
-use client::{ClientError, State};
+use client::{ClientError, Events, State};
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{Stream, StreamExt, future};
 use output::errln;

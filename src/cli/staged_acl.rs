@@ -6,9 +6,8 @@
 //!
 //! Invariant: the password exists only in this process. Entries that a killed command leaves behind grant nothing.
 
-use client::error::ClientError;
-use client::sockets;
-use client::znodes::decoded;
+use client::ClientError;
+use client::internal::{decoded, sockets};
 use futures_lite::future;
 use proto::record::{Acl, GetAclRequest, GetAclResponse, Request, SetAclRequest, WhoAmIResponse};
 use sha1::Digest as _;

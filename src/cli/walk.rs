@@ -14,11 +14,8 @@ use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::vec::IntoIter;
 
-use client::core::Reply;
-use client::error::ClientError;
-use client::handle::Client;
-use client::kinds::StatAndKind;
-use client::znodes::decoded;
+use client::internal::{Reply, StatAndKind, decoded};
+use client::{Client, ClientError};
 use futures_lite::future;
 use proto::record::{Acl, GetAclRequest, GetAclResponse, GetDataRequest, GetDataResponse, Id, Request, Stat};
 use tree::owner::Owner;

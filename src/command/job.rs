@@ -25,10 +25,8 @@ use std::pin::pin;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
-use client::core::State;
-use client::error::ClientError;
-use client::handle::Client;
 use client::members::follow;
+use client::{Client, ClientError, State};
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{FutureExt, StreamExt, future};
 use ids::Millis;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use client::error::describe_code;
+use client::internal::describe_code;
 use runtime::RuntimeError;
 use rustls::ClientConfig;
 
@@ -163,7 +163,7 @@ impl Share {
 /// logged.
 #[derive(Clone, Default)]
 pub struct Access {
-    /// The scheme and the credentials of each identity, as in `client::core::SessionConfig`.
+    /// The scheme and the credentials of each identity, as in the client's `SessionConfig`.
     pub identities: Vec<(Box<str>, Box<[u8]>)>,
     /// An existing znode below which the benchmark works, or empty for the root.
     pub chroot: Box<str>,

@@ -1,4 +1,4 @@
-//! One benchmark session. It drives the client's [`Core`] on this executor, as `client::sockets` does on ordinary
+//! One benchmark session. It drives the client's [`Core`] on this executor, as the client's `sockets` does on ordinary
 //! sockets.
 //!
 //! `push` queues a frame from a template, and `post` queues any request. `flush` sends them. `step` handles the
@@ -14,11 +14,10 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use client::State;
 use client::balance::Policy;
 use client::connect_string::Address;
-use client::core::{Action, Core, Failure, Reply, RequestId, SessionConfig, State};
-use client::servers::Servers as Order;
-use client::transport;
+use client::internal::{Action, Core, Failure, Reply, RequestId, Servers as Order, SessionConfig, transport};
 use futures_channel::oneshot;
 use futures_lite::future;
 use ids::Millis;

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use client::core::frames::framed;
+use client::internal::framed;
 use proto::frame::HEADER_LEN;
 use proto::record::{
     Acl, CheckVersionRequest, CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetDataRequest, MultiOp,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::connect_string::Address;
-use client::transport::server_name;
+use client::internal::transport::server_name;
 use net::buffer::{self, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Handshakes};
 use net::dns::{KnownNames, Resolver};

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use client::Tls;
-use client::wrong_port::{Port, diagnose};
+use client::internal::{Port, diagnose};
 use futures_lite::future;
 
 use crate::config::Config;

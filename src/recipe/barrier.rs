@@ -19,12 +19,8 @@
 //! Both guards need the zxid of the watch event, which ZooKeeper sends only since 3.9. They do not cover a lost
 //! connection, or an earlier group that is still leaving the same path.
 
-use client::Events;
-use client::core::Failure;
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
-use client::watches::Change;
-use client::znodes::{CreateMode, delete};
+use client::internal::{Attempts, Failure, delete};
+use client::{Change, Client, ClientError, CreateMode, Events};
 use ids::Millis;
 use tree::code::Code;
 

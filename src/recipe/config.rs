@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::error::ClientError;
-use client::handle::Client;
-use client::znodes::{CreateMode, MultiError, Znode, parent};
+use client::internal::MultiError;
+use client::path::parent;
+use client::{Client, ClientError, CreateMode, Znode};
 use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
 use tree::code::Code;
 

@@ -3,9 +3,8 @@
 //! A write that loses the race, or whose outcome is unknown, is not an error while attempts are left. The caller reads
 //! the znode again.
 
-use client::core::Failure;
-use client::handle::Attempts;
-use client::znodes::parent;
+use client::internal::{Attempts, Failure};
+use client::path::parent;
 use client::{Client, ClientError, Code, CreateMode};
 
 /// Tries to create a persistent znode. If its parent is missing, creates that instead.

@@ -7,9 +7,9 @@
 
 use std::fmt;
 
-use client::error::ClientError;
-use client::handle::Client;
-use client::znodes::{CreateMode, parent, set};
+use client::internal::set;
+use client::path::parent;
+use client::{Client, ClientError, CreateMode};
 use tree::code::Code;
 
 use crate::once::{ExactlyOnce, OnceError};

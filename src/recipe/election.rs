@@ -8,9 +8,7 @@ mod candidate;
 
 use std::collections::HashSet;
 
-use client::error::ClientError;
-use client::handle::Client;
-use client::znodes::Znode;
+use client::{Client, ClientError, Znode};
 
 use crate::lock::Contender;
 use crate::reads::NO_WATCH;

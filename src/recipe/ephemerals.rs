@@ -8,10 +8,9 @@
 
 mod removal;
 
-use client::core::Failure;
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
-use client::znodes::{CreateMode, MultiError, OpOutcome, delete, parent};
+use client::internal::{Attempts, Failure, MultiError, delete};
+use client::path::parent;
+use client::{Client, ClientError, CreateMode, OpOutcome};
 use futures_lite::future;
 use tree::code::Code;
 

@@ -5,9 +5,7 @@
 
 use std::convert::Infallible;
 
-use client::error::ClientError;
-use client::handle::Client;
-use client::znodes::Znode;
+use client::{Client, ClientError, Znode};
 
 use crate::barrier::until_deleted;
 use crate::ephemerals::{Ephemerals, random_uuid};

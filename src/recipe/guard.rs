@@ -9,8 +9,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender, bounded};
-use client::error::ClientError;
-use client::znodes::parent;
+use client::ClientError;
+use client::path::parent;
 use futures_lite::future;
 
 use crate::background::closed;

@@ -12,10 +12,8 @@
 
 use std::pin::pin;
 
-use client::core::State;
-use client::error::ClientError;
-use client::handle::Attempts;
-use client::znodes::MultiError;
+use client::internal::{Attempts, MultiError};
+use client::{ClientError, State};
 use futures_lite::future;
 use ids::Millis;
 use proto::record::{CheckVersionRequest, MultiOp, MultiRequest, Request, SyncRequest};

@@ -13,8 +13,7 @@
 
 use std::time::Duration;
 
-use client::error::ClientError;
-use client::handle::Client;
+use client::{Client, ClientError};
 use ids::Millis;
 
 use crate::ephemerals::{DIGITS, Ephemerals, sequence_number};

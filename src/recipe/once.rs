@@ -7,9 +7,8 @@
 //!
 //! If the session ends before the marker is found, the outcome is unknown.
 
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
-use client::znodes::{CreateMode, MultiError, OpOutcome, delete};
+use client::internal::{Attempts, MultiError, delete};
+use client::{Client, ClientError, CreateMode, OpOutcome};
 use proto::record::MultiOp;
 
 use crate::acl::inherit;

@@ -10,9 +10,8 @@ mod index;
 
 use std::collections::HashSet;
 
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
-use client::znodes::{CreateMode, MultiError, delete};
+use client::internal::{Attempts, MultiError, delete};
+use client::{Client, ClientError, CreateMode};
 use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;

@@ -1,6 +1,6 @@
 //! The requests and replies with which a subtree is read, one level at a time.
 
-use client::znodes::decoded;
+use client::internal::decoded;
 use client::{ClientError, Znode};
 use proto::record::{GetChildrenRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, Request};
 

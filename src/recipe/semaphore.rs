@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
+use client::internal::Attempts;
+use client::{Client, ClientError};
 use ids::Millis;
 
 use crate::acl::creator_below;

@@ -3,9 +3,8 @@
 //! The counter is the number of children ever created. A copy that was made znode by znode therefore has a counter
 //! that is behind the numbers of its children, and its next names would be out of order or already in use.
 
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
-use client::znodes::{CreateMode, MultiError, delete};
+use client::internal::{Attempts, MultiError, delete};
+use client::{Client, ClientError, CreateMode};
 use proto::record::Stat;
 use tree::code::Code;
 

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use client::core::Failure;
-use client::error::ClientError;
-use client::handle::Client;
+use client::internal::Failure;
+use client::{Client, ClientError};
 use tree::code::Code;
 
 use crate::cache::Snapshot;
@@ -122,7 +121,7 @@ impl ServiceListing {
 
 #[cfg(test)]
 mod tests {
-    use client::znodes::Znode;
+    use client::Znode;
     use proto::record::Stat;
 
     use super::*;

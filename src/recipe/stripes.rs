@@ -3,9 +3,8 @@
 //! Invariant: all clients use the same number of locks, which is stored in the parent's data. With a different number,
 //! a key would map to a different lock. The number can change only if the parent is deleted.
 
-use client::CreateMode;
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
+use client::internal::Attempts;
+use client::{Client, ClientError, CreateMode};
 
 use crate::acl::creator_below;
 use crate::contended::{try_create, try_set};

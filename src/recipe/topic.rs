@@ -14,10 +14,8 @@ mod bookmark;
 mod offsets;
 mod retention;
 
-use client::core::{Failure, State};
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
-use client::znodes::{CreateMode, OpOutcome, delete};
+use client::internal::{Attempts, Failure, delete};
+use client::{Client, ClientError, CreateMode, OpOutcome, State};
 use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;

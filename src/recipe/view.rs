@@ -7,9 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use client::error::ClientError;
-use client::handle::Client;
-use client::znodes::Znode;
+use client::{Client, ClientError, Znode};
 
 use crate::paths::{SUBTREE_ROOT, absolute, or_root, validate};
 use crate::reads::{SET_WATCH, children_requests, data_requests, decode_children, decode_znode};

@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use admin::balance::Balancing;
 use admin::tls::AdminTls;
 use admin::{AccessState, AdminState, PageHistory, RestoreGate};
-use client::transport;
+use client::internal::transport;
 use config::auto_limits::Copies;
 use config::{AdminSettings, AdminTlsSettings, Config, EffectiveSetting, TlsStores, without_secrets};
 use data_dir::host::OsHost;

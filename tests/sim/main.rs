@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
-use client::injected_bug::InjectedClientBug;
+use client::internal::InjectedClientBug;
 use output::{errln, outln};
 use probe::Probe;
 use sim::ensemble::ServerBug;

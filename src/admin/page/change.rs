@@ -9,11 +9,8 @@ use std::io;
 use std::sync::LazyLock;
 
 use client::connect_string::Address;
-use client::core::{Failure, SessionConfig};
-use client::error::describe_code;
-use client::handle::Client;
-use client::sockets;
-use client::znodes::CreateMode;
+use client::internal::{Failure, SessionConfig, describe_code, sockets};
+use client::{Client, CreateMode};
 use futures_lite::future;
 use proto::record::{CreateRequest, DeleteRequest, Request};
 use runtime::blocking::{BlockingError, ThreadPool};

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::{fmt, io};
 
 use client::connect_string::Address;
-use client::wrong_port::Diagnosis;
+use client::internal::Diagnosis;
 use http::client::HttpError;
 use output::cause::with_cause;
 use tokio::task::JoinError;

@@ -1,6 +1,6 @@
 //! Commands for ACLs and authentication: `getAcl`, `setAcl`, `addauth` and `whoami`.
 
-use client::znodes::decoded;
+use client::internal::decoded;
 use output::{errln, outln};
 use proto::record::{GetAclRequest, GetAclResponse, Request, SetAclRequest, SetAclResponse, WhoAmIResponse};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! The `close-session` command, which ends another client's session as if it had expired.
 
-use client::handle::Client;
+use client::Client;
 use output::errln;
 use proto::record::{ControlReply, ControlRequest};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! Deletes znodes and whole subtrees: `rm` and `deleteall`.
 
-use client::error::ClientError;
+use client::ClientError;
 use client::path::is_reserved;
 use output::errln;
 use serde_json::json;

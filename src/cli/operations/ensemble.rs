@@ -1,6 +1,6 @@
 //! The `config`, `reconfig` and `version` commands.
 
-use client::znodes::decoded;
+use client::internal::decoded;
 use output::errln;
 use proto::VERSION_TEXT;
 use proto::record::{GetDataRequest, GetDataResponse, ReconfigRequest, Request};

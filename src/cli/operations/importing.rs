@@ -8,7 +8,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::io::{BufWriter, Read, Seek, Write};
 
-use client::znodes::{CreateMode, parent};
+use client::CreateMode;
+use client::path::parent;
 
 use crate::copier::Copier;
 use crate::failure::CliError;

@@ -10,8 +10,9 @@
 //!
 //! The path and the `Stat` of every znode are kept in memory, but not its data.
 
-use client::error::ClientError;
-use client::znodes::{CreateMode, MultiError, decoded, parent};
+use client::internal::{MultiError, decoded};
+use client::path::parent;
+use client::{ClientError, CreateMode};
 use proto::record::{DeleteRequest, ExistsRequest, ExistsResponse, MultiOp, Request, Stat};
 use tree::code::Code;
 

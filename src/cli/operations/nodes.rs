@@ -1,8 +1,7 @@
 //! Commands on a single znode, such as `create`, `get`, `set`, `delete`, `ls` and `stat`, and `getEphemerals`.
 
-use client::pages::Page;
-use client::znodes::CreateMode;
-use client::znodes::decoded;
+use client::CreateMode;
+use client::internal::{Page, decoded};
 use output::stdout::{self, print_item};
 use output::terminal::escape;
 use output::{errln, outln};

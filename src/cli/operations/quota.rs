@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use client::core::Failure;
-use client::znodes::{CreateMode, parent};
+use client::CreateMode;
+use client::internal::Failure;
+use client::path::parent;
 use output::errln;
 use proto::record::{Acl, CreateRequest, Request};
 use serde_json::json;

@@ -2,8 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use client::core::{Event, State};
-use client::watches::Change;
+use client::{Change, Event, State};
 use futures_lite::future;
 use output::errln;
 use output::stdout::is_pipe_closed;

@@ -5,10 +5,9 @@
 
 use std::fmt;
 
-use client::core::Failure;
-use client::error::ClientError;
-use client::handle::Client;
-use client::znodes::{decoded, parent};
+use client::internal::{Failure, decoded};
+use client::path::parent;
+use client::{Client, ClientError};
 use futures_lite::future;
 use output::errln;
 use proto::record::{Acl, GetAclRequest, GetAclResponse, MultiOp, Request, SetAclRequest};

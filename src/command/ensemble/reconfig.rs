@@ -5,9 +5,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use cli::member_list::{self, MemberFileError};
-use client::error::ClientError;
-use client::handle::Client;
 use client::members::{self, ReconfigPrediction, ReconfigPreview};
+use client::{Client, ClientError};
 use output::outln;
 use tree::code::Code;
 use zab::change::MembershipChange;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::sockets::now;
+use client::internal::sockets::now;
 use rustix::process::{Pid, Signal, kill_process_group};
 use time_format::duration;
 

@@ -17,7 +17,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 use std::{env, io, thread};
 
-use client::sockets::now;
+use client::internal::sockets::now;
 use ids::Millis;
 use output::{errln, logging};
 use rustix::io::Errno;

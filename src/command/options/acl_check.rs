@@ -3,8 +3,8 @@
 //! A znode's ACL does not prevent its deletion, because servers check the parent's ACL for that. Existing znodes are
 //! never changed, so the command warns if a parent leaves the new znodes unprotected.
 
-use client::handle::Client;
-use client::znodes::parent;
+use client::Client;
+use client::path::parent;
 use output::errln;
 use proto::record::Acl;
 use tree::acl::perms;

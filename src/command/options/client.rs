@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use client::connect_string::{ConnectString, ConnectStringError};
-use client::core::SessionConfig;
-use client::handle::Client;
+use client::internal::{SessionConfig, sockets, transport};
 use client::members::follow;
-use client::{Config, sockets, transport};
+use client::{Client, Config};
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
 use output::errln;

@@ -11,7 +11,7 @@ use std::str::FromStr;
 use backup::admin_client::AdminClient;
 use clap::Args;
 use client::connect_string::{Address, ConnectString, ConnectStringError};
-use client::transport;
+use client::internal::transport;
 use hyper::Uri;
 
 use locate::LocateError;

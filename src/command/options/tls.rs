@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use client::transport;
+use client::internal::transport;
 use tls::verify::explain_to_client;
 
 #[derive(Debug, Args)]

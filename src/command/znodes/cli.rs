@@ -13,7 +13,7 @@ use backup::browse::{BackupBrowser, SCHEME};
 use clap::Args;
 use cli::session::Cli;
 use cli::shell::{OnFailure, Shell, final_signal};
-use client::core::SessionConfig;
+use client::internal::SessionConfig;
 use runtime::task_limit::{explain_limit, explain_thread};
 use time_format::duration::{millis, to_millis};
 

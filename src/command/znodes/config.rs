@@ -13,8 +13,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use client::error::ClientError;
-use client::handle::Client;
+use client::{Client, ClientError};
 use output::stdout::is_pipe_closed;
 use output::terminal::escape_field;
 use output::{errln, outln};

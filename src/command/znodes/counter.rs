@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
-use client::error::ClientError;
+use client::ClientError;
 use output::outln;
 use recipe::counter::{Counter, Form, FormError};
 

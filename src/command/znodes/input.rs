@@ -10,8 +10,7 @@ use std::pin::pin;
 use std::process::ExitCode;
 
 use clap::Args;
-use client::error::ClientError;
-use client::handle::Client;
+use client::{Client, ClientError};
 use futures_lite::future;
 
 use super::line_stream::{Batches, INPUT_LEN_MAX, LineStream};

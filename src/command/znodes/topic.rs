@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use client::error::ClientError;
+use client::ClientError;
 use output::stdout::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
 use recipe::topic::{Message, Retention, Subscription, Topic};

@@ -5,7 +5,7 @@
 
 use std::mem::replace;
 
-use client::znodes::decoded;
+use client::internal::decoded;
 use client::{Client, ClientError, Code};
 use proto::record::{
     ExistsRequest, ExistsResponse, GetAllChildrenNumberRequest, GetAllChildrenNumberResponse, Request,

@@ -3,10 +3,8 @@
 //! Invariant: a name that another client may take is deleted only after a read has found this client's znode there,
 //! unless an ACL denies the first such read. The znode can still be replaced between the read and the delete.
 
-use client::RetryPolicy;
-use client::error::ClientError;
-use client::handle::{Attempts, Client};
-use client::znodes::{MultiError, delete};
+use client::internal::{Attempts, MultiError, delete};
+use client::{Client, ClientError, RetryPolicy};
 use futures_lite::future;
 use tree::code::Code;
 

@@ -6,9 +6,7 @@
 
 use std::ops::Range;
 
-use client::error::ClientError;
-use client::handle::Client;
-use client::znodes::CreateMode;
+use client::{Client, ClientError, CreateMode};
 use futures_lite::future;
 use proto::record::Stat;
 

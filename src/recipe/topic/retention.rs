@@ -2,7 +2,7 @@
 //!
 //! Invariant: publishers delete messages only by the stored policy, and change only the limits that they were given.
 
-use client::handle::Attempts;
+use client::internal::Attempts;
 use client::{Client, ClientError};
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ pub(crate) mod conf;
 use std::fmt::{Display, Write as _};
 use std::mem;
 
-use client::roster;
+use client::internal::roster;
 use metrics::families::line;
 use metrics::{Counter, decimal_text};
 use net::buffer::ReceiveBuffer;

@@ -2,7 +2,7 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use client::core::fuzz_answers;
+use client::internal::fuzz_answers;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 

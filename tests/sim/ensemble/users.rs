@@ -13,7 +13,7 @@ pub mod trial;
 pub mod user;
 pub mod workload;
 
-use client::injected_bug::InjectedClientBug;
+use client::internal::InjectedClientBug;
 
 /// The root path of the recipes' znodes.
 pub const ROOT: &str = "/r";

@@ -1,6 +1,6 @@
 //! Runs a few seeds of every recipe, and checks that injected bugs are detected.
 
-use client::injected_bug::InjectedClientBug;
+use client::internal::InjectedClientBug;
 
 use sim::ensemble::users::trial::RecipeTrial;
 use sim::ensemble::users::{ClientBug, Recipe};

@@ -13,7 +13,7 @@ use std::{env, io};
 
 use clap::Args;
 use client::connect_string::{Address, ConnectString, ConnectStringError};
-use client::transport;
+use client::internal::transport;
 use load::fault::Fault;
 use load::plan::{Load, SharedRun};
 use load::tree::DEPTH_MAX;

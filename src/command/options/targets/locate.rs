@@ -15,10 +15,10 @@ use std::time::Duration;
 use backup::admin_client::{Location, Locator};
 use cli::member_list::id_list;
 use client::connect_string::Address;
-use client::roster::{Roster, list_addresses};
+use client::internal::roster::{Roster, list_addresses};
+use client::internal::transport::{self, Stream};
+use client::internal::{Port, diagnose};
 use client::survey::survey;
-use client::transport::{self, Stream};
-use client::wrong_port::{Port, diagnose};
 use futures_lite::future;
 use status::identity::{COMMAND, INSTANCE_HEADER, Identity};
 

@@ -11,7 +11,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
-use client::transport;
+use client::internal::transport;
 use config::Define;
 use sasl::login_file::{self, Entry};
 use tls::settings::{ClientAuth, StoreContents, TlsRules, identities};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use clap::Args;
-use client::error::ClientError;
+use client::ClientError;
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{StreamExt, future};
 use minijinja::Value;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
-use client::znodes::decoded;
+use client::internal::decoded;
 use client::{Client, ClientError, Code};
 use futures_lite::{FutureExt, future};
 use proto::record::{ExistsRequest, ExistsResponse, Request};

@@ -5,8 +5,8 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::Args;
+use client::Client;
 use client::balance::{Balancer, Policy};
-use client::handle::Client;
 use futures_lite::future;
 use output::stdout::{is_output_lost, is_pipe_closed};
 use output::{errln, outln};

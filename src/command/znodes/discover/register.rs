@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use client::Client;
 use client::connect_string::Address;
-use client::handle::Client;
 use futures_lite::{StreamExt, future};
 use recipe::ephemerals::{Ephemerals, uuid};
 use recipe::group::keep_registered;

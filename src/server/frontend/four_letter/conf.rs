@@ -94,7 +94,7 @@ impl Reporter<'_> {
         text
     }
 
-    /// Returns the response to [`client::roster::COMMAND`]. Returns `None` on a standalone server, and if a session
+    /// Returns the response to [`roster::COMMAND`]. Returns `None` on a standalone server, and if a session
     /// without credentials could not read the list.
     pub(super) fn member_list(&self) -> Option<String> {
         let settings = &self.context.settings;

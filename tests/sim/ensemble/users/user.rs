@@ -1,12 +1,11 @@
-//! Drives a client session over simulated streams, as `client::sockets` does over real sockets.
+//! Drives a client session over simulated streams, as the client's `sockets` does over real sockets.
 
 use std::ops::RangeInclusive;
 
+use client::Client;
 use client::balance::Policy;
 use client::connect_string::Address;
-use client::core::{Action, Core, SessionConfig};
-use client::handle::Client;
-use client::servers::Servers;
+use client::internal::{Action, Core, Servers, SessionConfig};
 use ids::Millis;
 
 use super::workload::{EventSink, run_workload};

@@ -5,8 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 
-use client::error::ClientError;
-use client::handle::Client;
+use client::{Client, ClientError};
 use futures_lite::future;
 use recipe::barrier::DoubleBarrier;
 use recipe::counter::{Counter, Form};
