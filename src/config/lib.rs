@@ -56,13 +56,19 @@ pub use storage::{LogOverlap, LogStrategy, Purge, Retention, Scrub, Storage};
 pub use tls::{ClientTls, MemberTls, ReverseDns, Revocation, StoreFileBytes, TlsStores};
 
 /// The complete, validated configuration of a server.
+///
+/// A program that embeds the server gets it from [`load`](fn@load), and passes it on unchanged. Which settings it
+/// holds, and in which types, may change in any release.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct Config {
     /// The settings on which all members must agree.
+    #[doc(hidden)]
     pub ensemble: EnsembleSettings,
     /// The member list and the settings for replication. `None` for a standalone server.
     pub membership: Option<Membership>,
     /// The settings of this process.
+    #[doc(hidden)]
     pub local: LocalSettings,
 }
 

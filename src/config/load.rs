@@ -12,6 +12,7 @@ use crate::{Config, build, keys, members};
 
 /// A valid configuration, with its warnings and effective settings.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct LoadedConfig {
     /// The configuration.
     pub config: Config,
@@ -65,7 +66,9 @@ impl LoadError {
 /// for warning in &loaded.warnings {
 ///     eprintln!("warning: {warning}");
 /// }
-/// println!("clients connect to port {}", loaded.config.local.client_port);
+/// for setting in &loaded.effective {
+///     println!("{setting}");
+/// }
 /// # Ok::<(), ringkeeper_config::LoadError>(())
 /// ```
 pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<LoadedConfig, LoadError> {

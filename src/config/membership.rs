@@ -16,6 +16,7 @@ use crate::tls::MemberTls;
 
 /// The ensemble configuration with which a member starts.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct Membership {
     /// `myid`: this server's id.
     pub my_id: Sid,

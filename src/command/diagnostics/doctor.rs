@@ -103,6 +103,7 @@ fn gather(arguments: &Arguments, version: &str) -> String {
         config,
         warnings,
         effective,
+        ..
     } = &loaded;
     section("settings", &lines(effective));
     section("configuration warnings", &lines(warnings));

@@ -96,6 +96,7 @@ fn check(planned: Result<(Plan, LoadedConfig), LoadError>, arguments: &Arguments
         config,
         warnings,
         effective,
+        ..
     } = loaded;
     print_warnings(&warnings);
     if let Some(host) = host_missing_from_certificate(&config) {

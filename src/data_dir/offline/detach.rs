@@ -135,10 +135,8 @@ async fn load(disk: &OsDisk, advice: DirAdvice<'_>, identity_file: &IdentityFile
 /// Checks that the directories hold a complete copy. It may be older than its original.
 async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
     // A copy of any member may become any member, so the member number is not compared.
-    let standalone = Config {
-        membership: None,
-        ..config.clone()
-    };
+    let mut standalone = config.clone();
+    standalone.membership = None;
     let checked = dir_check::check(disk, &standalone, &DataPaths::new(config)).await?;
     let problem = match &checked.mismatch {
         None if checked.is_new => format!(
