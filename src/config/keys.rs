@@ -365,33 +365,14 @@ const HEADINGS: &[(&str, &str)] = &[
     ("requireClientAuthScheme", "sessionRequireClientSASLAuth"),
 ];
 
-/// Returns the edit distance from `a` to `b`, counting insertions, deletions, substitutions and adjacent swaps.
+/// Returns the edit distance from `a` to `b`, counting insertions, deletions, substitutions and adjacent swaps. A result
+/// above [`EDITS_MAX`] may be too high.
 fn distance(a: &str, b: &str) -> usize {
-    let a = a.as_bytes();
-    let b = b.as_bytes();
+    // An unknown name can be as long as the file, and is compared with every key.
     if a.len().abs_diff(b.len()) > EDITS_MAX {
-        return usize::MAX; // Above any threshold, so skip the table.
+        return usize::MAX;
     }
-
-    // `edits[i][j]` is the distance from the first `i` bytes of `a` to the first `j` bytes of `b`.
-    let mut edits = vec![vec![0; b.len() + 1]; a.len() + 1];
-    edits[0] = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        edits[i][0] = i;
-        for j in 1..=b.len() {
-            let substitution_cost = if a[i - 1] == b[j - 1] { 0 } else { 1 };
-            let by_substitution = edits[i - 1][j - 1] + substitution_cost;
-            let by_insertion_or_deletion = edits[i - 1][j].min(edits[i][j - 1]) + 1;
-            let mut best = by_substitution.min(by_insertion_or_deletion);
-
-            let is_swap = i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1];
-            if is_swap {
-                best = best.min(edits[i - 2][j - 2] + 1);
-            }
-            edits[i][j] = best;
-        }
-    }
-    edits[a.len()][b.len()]
+    strsim::osa_distance(a, b)
 }
 
 #[cfg(test)]

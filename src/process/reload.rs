@@ -5,11 +5,10 @@
 //!
 //! Invariant: an invalid file changes nothing. Settings that need a restart keep their value, and a warning names them.
 
-use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
 
 use config::{Config, EffectiveSetting, LoadError, LoadedConfig, Origin};
+use event_listener::Event;
 use security::audit;
 
 /// The settings that can change without a restart. [`apply_reloadable`] copies the matching fields.
@@ -76,58 +75,66 @@ fn apply_reloadable(old: &Config, new: &Config) -> Config {
 
 /// A shared handle to the most recently reloaded configuration.
 #[derive(Clone, Default)]
-pub struct Reloads(Arc<Mutex<State>>);
+pub struct Reloads {
+    latest: Arc<Mutex<Option<Reload>>>,
+    published: Arc<Event>,
+}
 
-#[derive(Default)]
-struct State {
-    /// The number of reloads so far.
-    generation: u64,
-    config: Option<Arc<Config>>,
-    settings: Option<Arc<[EffectiveSetting]>>,
-    wakers: Vec<Waker>,
+/// The result of a reload.
+#[derive(Clone)]
+struct Reload {
+    /// The first reload has the number 1.
+    number: u64,
+    config: Arc<Config>,
+    settings: Arc<[EffectiveSetting]>,
 }
 
 impl Reloads {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn publish(&self, config: Config, settings: &[EffectiveSetting]) {
-        let mut state = self.state();
-        state.generation += 1;
-        state.settings = Some(settings.into());
-        state.config = Some(Arc::new(config));
-        for waker in state.wakers.drain(..) {
-            waker.wake();
-        }
-    }
-
     /// Returns the current configuration, or `None` if it has not been reloaded since startup.
     pub fn latest(&self) -> Option<Arc<Config>> {
-        self.state().config.clone()
+        self.latest_reload().map(|reload| reload.config)
     }
 
     /// Returns the settings as they are shown to operators, or `None` if there has been no reload since startup.
     pub fn latest_settings(&self) -> Option<Arc<[EffectiveSetting]>> {
-        self.state().settings.clone()
+        self.latest_reload().map(|reload| reload.settings)
     }
 
     /// Waits for a reload newer than number `seen`, and updates `seen`. Start with 0.
+    ///
+    /// # Cancel safety
+    /// A cancelled call misses no reload, and leaves nothing behind.
     pub async fn next(&self, seen: &mut u64) -> Arc<Config> {
-        poll_fn(|cx| {
-            let mut state = self.state();
-            match &state.config {
-                Some(config) if state.generation > *seen => {
-                    *seen = state.generation;
-                    Poll::Ready(Arc::clone(config))
-                }
-                _ => {
-                    state.wakers.push(cx.waker().clone());
-                    Poll::Pending
-                }
+        loop {
+            let published = self.published.listen();
+            if let Some(reload) = self.latest_reload()
+                && reload.number > *seen
+            {
+                *seen = reload.number;
+                return reload.config;
             }
-        })
-        .await
+            published.await;
+        }
+    }
+
+    fn publish(&self, config: Config, settings: &[EffectiveSetting]) {
+        let mut latest = self.lock();
+        let previous_number = latest.as_ref().map_or(0, |reload| reload.number);
+        *latest = Some(Reload {
+            number: previous_number + 1,
+            config: Arc::new(config),
+            settings: settings.into(),
+        });
+        drop(latest);
+        self.published.notify(usize::MAX);
+    }
+
+    fn latest_reload(&self) -> Option<Reload> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Reload>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -265,6 +272,7 @@ fn value_of<'s>(settings: &'s [EffectiveSetting], key: &str) -> &'s str {
 #[cfg(test)]
 mod tests {
     use config::{Define, load};
+    use futures_lite::future::{block_on, poll_once};
 
     use super::*;
 
@@ -347,6 +355,20 @@ mod tests {
         assert_eq!(apply_reloadable(&old.config, &new.config), old.config);
         let changes = changes(&old.effective, &new.effective);
         assert_eq!(changes.after_restart, ["tickTime: 2500, was 2000"]);
+    }
+
+    /// Regression: each poll stored a waker until the next reload, and the limits' task polls every second.
+    #[test]
+    fn a_cancelled_wait_leaves_no_waker_and_misses_no_reload() {
+        let reloads = Reloads::default();
+        let mut seen = 0;
+        assert!(block_on(poll_once(reloads.next(&mut seen))).is_none());
+        assert_eq!(reloads.published.total_listeners(), 0);
+
+        reloads.publish(load(None, &[]).unwrap().config, &[]);
+
+        assert!(block_on(poll_once(reloads.next(&mut seen))).is_some());
+        assert!(block_on(poll_once(reloads.next(&mut seen))).is_none());
     }
 
     /// Regression: a setting without a default kept its state from startup when its line was added or removed.
