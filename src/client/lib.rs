@@ -10,51 +10,38 @@
 #![doc = include_str!("example.rs")]
 //! ```
 
-// The hidden modules are the implementation. `core` is the protocol, as a pure state machine, and `handle` turns it
+// The private modules are the implementation. `core` is the protocol, as a pure state machine, and `handle` turns it
 // into futures. A driver supplies I/O and time: `sockets` in production, and the simulator in tests.
 
 pub mod balance;
 mod chroot;
 mod config;
 pub mod connect_string;
-#[doc(hidden)]
-pub mod core;
-#[doc(hidden)]
-pub mod error;
+mod core;
+mod error;
 pub mod four_letter;
-#[doc(hidden)]
-pub mod handle;
-#[doc(hidden)]
-pub mod injected_bug;
+mod handle;
+mod injected_bug;
 #[doc(hidden)]
 pub mod internal;
-#[doc(hidden)]
-pub mod kinds;
+mod kinds;
 pub mod members;
-#[doc(hidden)]
-pub mod pages;
+mod pages;
 pub mod path;
 mod recursive_delete;
 mod retry;
-#[doc(hidden)]
-pub mod roster;
-#[doc(hidden)]
-pub mod servers;
-#[doc(hidden)]
-pub mod sockets;
+mod roster;
+mod servers;
+mod sockets;
 pub mod survey;
 mod threads;
-#[doc(hidden)]
-pub mod transport;
+mod transport;
 mod watch_flag;
 mod watcher;
-#[doc(hidden)]
-pub mod watches;
+mod watches;
 mod writes;
-#[doc(hidden)]
-pub mod wrong_port;
-#[doc(hidden)]
-pub mod znodes;
+mod wrong_port;
+mod znodes;
 
 #[doc(inline)]
 pub use ids::{Millis, Sid};
@@ -67,9 +54,9 @@ pub use rustls;
 pub use tree::{acl::perms, code::Code};
 
 #[doc(inline)]
+pub use crate::connect_string::{Address, ConnectString, ConnectStringError};
 pub use crate::{
     config::Config,
-    connect_string::{Address, ConnectString, ConnectStringError},
     core::{Event, State},
     error::{ClientError, REQUEST_TOO_LARGE},
     handle::{Client, Events, States},

@@ -119,7 +119,6 @@ fn query_member_list(server: &Address) -> io::Result<Option<(Sid, EnsembleConfig
 
 /// Returns the address at which this process reaches each member. With TLS, that is the secure address in its line, or
 /// else the port of `known` on its host.
-#[doc(hidden)]
 pub fn list_addresses(list: &EnsembleConfig, known: &Address) -> Vec<(Sid, Address)> {
     if transport::process_wide().is_some() {
         return secure_addresses(list, known);

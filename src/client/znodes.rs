@@ -17,7 +17,6 @@ use tree::code::Code;
 use crate::core::{Failure, Reply, State};
 use crate::error::ClientError;
 use crate::handle::{Attempts, Client};
-pub use crate::path::parent;
 use crate::path::{is_invalid_in_op, validate};
 use crate::watch_flag::NO_WATCH;
 
