@@ -112,8 +112,9 @@ fn has_port(settings: &Settings, key: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{LoadedConfig, load};
+    use crate::{Define, LoadedConfig, load};
 
+    const TESTDATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/testdata/");
     const STORES: &str = "keyStore.location=@new.p12\nkeyStore.password=storesecret\n\
         trustStore.location=@both.jks\ntrustStore.password=storesecret";
 
@@ -128,8 +129,7 @@ mod tests {
             text += &format!("{TLS_PREFIX}{line}\n");
         }
         let file = tempfile::NamedTempFile::new().unwrap();
-        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/testdata/");
-        std::fs::write(&file, text.replace('@', stores)).unwrap();
+        std::fs::write(&file, text.replace('@', TESTDATA)).unwrap();
 
         load(Some(file.path()), &[]).unwrap()
     }
@@ -168,6 +168,25 @@ mod tests {
             let https = loaded.config.local.admin.metrics_https.unwrap();
             assert_eq!(https.stores.rules.client_auth, expected, "{lines}");
         }
+    }
+
+    #[test]
+    fn a_password_may_be_on_the_command_line() {
+        let defines = [
+            format!("metricsProvider.className={PROMETHEUS}"),
+            format!("{HTTPS_PORT}=7443"),
+            format!("{TLS_PREFIX}keyStore.location={TESTDATA}new.p12"),
+            format!("{TLS_PREFIX}keyStore.password=storesecret"),
+            format!("{TLS_PREFIX}need.client.auth=false"),
+        ];
+
+        let loaded = load(None, &defines.map(|text| Define::parse(&text))).unwrap();
+
+        assert!(
+            loaded.config.local.admin.metrics_https.is_some(),
+            "{:?}",
+            loaded.warnings
+        );
     }
 
     #[test]
