@@ -14,8 +14,5 @@ pub mod dns;
 pub mod listener;
 pub mod tls;
 
-#[doc(hidden)]
-pub use proto::{election, error, frame, jute, opcode, quorum, record};
-
 #[cfg(test)]
 support::prepare_before_tests!();

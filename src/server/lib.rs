@@ -23,8 +23,5 @@ pub mod monitor;
 pub mod replica;
 pub mod start;
 
-// The types in the signature of `start::run`.
-pub use process::{self, error};
-
 #[cfg(test)]
 support::prepare_before_tests!();
