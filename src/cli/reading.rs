@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use futures_channel::oneshot;
+use user_file::Utf16Error;
 
 use crate::failure::CliError;
 
@@ -16,9 +17,6 @@ const INPUT_LEN_MAX: u64 = 96 << 20;
 
 /// The longest command or imported line, apart from a znode's data. By default, servers accept no longer request.
 pub(super) const METADATA_LEN_MAX: usize = 1 << 20;
-
-/// The byte order mark that some editors put at the start of a UTF-8 file.
-const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Set while a script is read from standard input. A command that names `-` as its file then fails, because it would
 /// consume the rest of the script.
@@ -31,8 +29,8 @@ pub(super) enum InputError {
     Io(#[from] io::Error),
     #[error("longer than the limit of {} MiB", INPUT_LEN_MAX >> 20)]
     TooLong,
-    #[error("the text is UTF-16; save the file as UTF-8")]
-    Utf16,
+    #[error(transparent)]
+    Utf16(#[from] Utf16Error),
     #[error("byte {position} ({byte:#04x}) is not valid UTF-8; save the file as UTF-8")]
     NotUtf8 { position: usize, byte: u8 },
 }
@@ -45,7 +43,7 @@ pub(super) struct LineError {
     source: InputError,
 }
 
-/// Reads UTF-8 text line by line, and skips byte order marks.
+/// Reads UTF-8 text line by line, and skips byte order marks. A comment may have any encoding.
 pub(super) struct TextLines<R> {
     reader: BufReader<R>,
     /// The number of the line that was read last, from 1.
@@ -78,36 +76,23 @@ impl<R: Read> TextLines<R> {
         if line.is_empty() {
             return Ok(None);
         }
-        if self.number == 1 && user_file::utf16_unit(&line).is_some() {
-            return Err(InputError::Utf16);
-        }
 
-        make_comments_ascii(&mut line);
-        match str::from_utf8(&line) {
-            Ok(text) => Ok(Some(text.trim_start_matches(BYTE_ORDER_MARK).to_owned())),
-            Err(error) => Err(InputError::NotUtf8 {
-                position: error.valid_up_to() + 1,
-                byte: line[error.valid_up_to()],
-            }),
+        // Any line may start with a mark, if files were concatenated.
+        let text = user_file::without_mark(&line)?;
+        let mut offset = line.len() - text.len();
+        // A carriage return also ends a line of a script, and so a comment.
+        for part in text.split_inclusive(|byte| *byte == b'\r') {
+            let is_comment = part.trim_ascii_start().starts_with(b"#");
+            if !is_comment && let Err(error) = str::from_utf8(part) {
+                let index = offset + error.valid_up_to();
+                return Err(InputError::NotUtf8 {
+                    position: index + 1,
+                    byte: line[index],
+                });
+            }
+            offset += part.len();
         }
-    }
-}
-
-/// Replaces each non-ASCII byte in a comment with `?`, so that a comment in any encoding passes the UTF-8 check. The
-/// parts between carriage returns are examined separately, because a carriage return also ends a line of a script.
-fn make_comments_ascii(line: &mut [u8]) {
-    if line.is_ascii() {
-        return;
-    }
-    let has_mark = line.starts_with(BYTE_ORDER_MARK.as_bytes());
-    let start = if has_mark { BYTE_ORDER_MARK.len() } else { 0 };
-    for part in line[start..].split_mut(|byte| *byte == b'\r') {
-        if !part.trim_ascii().starts_with(b"#") {
-            continue;
-        }
-        for byte in part.iter_mut().filter(|byte| !byte.is_ascii()) {
-            *byte = b'?';
-        }
+        Ok(Some(String::from_utf8_lossy(text).into_owned()))
     }
 }
 

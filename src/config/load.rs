@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use user_file::{TEXT_LEN_MAX, properties};
+use user_file::{TEXT_LEN_MAX, Utf16Error, properties};
 
 use crate::origin::{ConfigDiagnostic, Origin};
 use crate::settings::{Define, EffectiveSetting, Settings};
@@ -157,7 +157,7 @@ fn merge_file(path: &Path, defines: &[Define]) -> Result<Settings, LoadError> {
     let properties = parse(path, &bytes)?;
 
     let mut settings = Settings::merge(defines, Some((path, &properties)));
-    if properties::is_utf16(&bytes) {
+    if let Err(Utf16Error) = user_file::without_mark(&bytes) {
         let text = "is UTF-16, which ZooKeeper and its scripts cannot read; save the file as UTF-8";
         settings.warning_at(&line_of(path, 1), "encoding", text);
     }

@@ -334,7 +334,8 @@ fn parse<'a>(flags: impl IntoIterator<Item = &'a OsString>) -> Result<Options, F
 /// # Panics
 /// If they are not, which is a bug.
 pub fn fuzz_proxy_config(bytes: &[u8]) {
-    if let Ok(flags) = Flags::from_toml(user_file::text(bytes).unwrap_or_default(), Path::new("/")) {
+    let text = user_file::text(bytes).unwrap_or_default();
+    if let Ok(flags) = Flags::from_toml(&text, Path::new("/")) {
         flags.options(None).expect("the entries are valid together");
     }
 }

@@ -57,10 +57,10 @@ enum Token {
 /// Parses a login file. `property` looks up a system property.
 ///
 /// # Errors
-/// If Java would reject the file.
+/// If Java would reject the file, or a name or a value contains U+FFFD, which a decoder writes for invalid bytes.
 pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Sections, LoginFileError> {
     let mut tokens = Tokens {
-        rest: text.trim_start_matches('\u{feff}'),
+        rest: text,
         line: 1,
         property: &property,
     };
@@ -174,7 +174,8 @@ impl Tokens<'_> {
             return Ok(Some(Token::Punctuation(first)));
         }
         if first == '"' {
-            return self.quoted().map(|text| Some(Token::Text(text)));
+            let text = self.quoted()?;
+            return self.text_token(text).map(Some);
         }
         if !starts_word(first) {
             let problem = format!("unexpected {first:?}; put the text that contains it in quotes");
@@ -185,7 +186,15 @@ impl Tokens<'_> {
         let len = end.unwrap_or(self.rest.len());
         let word = self.rest[..len].to_owned();
         self.skip(len);
-        Ok(Some(Token::Text(word)))
+        self.text_token(word).map(Some)
+    }
+
+    /// Rejects text that had invalid bytes, because different passwords would become equal.
+    fn text_token(&self, text: String) -> Result<Token, LoginFileError> {
+        if text.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(self.error("found bytes that are not UTF-8; save the file as UTF-8"));
+        }
+        Ok(Token::Text(text))
     }
 
     /// Parses the quoted string at the front, and resolves its escapes. The end of the line also closes it.
@@ -300,6 +309,14 @@ mod tests {
 
     fn read(text: &str) -> Result<Sections, LoginFileError> {
         parse(text, |name| (name == "user.home").then(|| "/of/bob".to_owned()))
+    }
+
+    #[test]
+    fn only_a_comment_may_have_invalid_bytes() {
+        read("// caf\u{fffd}\nA { b required /* \u{fffd} */ c=\"d\"; };").unwrap();
+
+        let error = read("A {\nb required c=\"caf\u{fffd}\"; };").unwrap_err().to_string();
+        assert!(error.starts_with("line 2: found bytes that are not UTF-8"), "{error}");
     }
 
     #[test]

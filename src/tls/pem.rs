@@ -5,11 +5,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use user_file::EncodingError;
 
 const DASHES: &str = "-----";
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
+/// `cat` leaves the mark of each further file in the middle of the text, where the decoder keeps it.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The part of a file from a `BEGIN` line to its `END` line.
@@ -22,8 +22,6 @@ pub(super) struct Section {
 /// Why a file cannot be read. A number is the line on which the section begins.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum PemError {
-    #[error(transparent)]
-    Encoding(#[from] EncodingError),
     #[error("the section at line {0} has no END line")]
     Truncated(usize),
     #[error("the section at line {0} is not valid base64")]
@@ -34,7 +32,7 @@ pub(super) enum PemError {
 
 /// Returns the sections of a file, in order.
 pub(super) fn sections(file: &[u8]) -> Result<Vec<Section>, PemError> {
-    let text = user_file::lossy_text(file)?;
+    let text = user_file::lossy_text(file);
     let mut parts = text.split(BEGIN);
     let mut before = parts.next().unwrap_or_default();
     let mut sections = Vec::new();

@@ -190,9 +190,6 @@ impl RevocationList {
         issuer: &CertificateDer<'_>,
         now: i64,
     ) -> Result<RevocationList, &'static str> {
-        if user_file::utf16_unit(bytes).is_some() {
-            return Err("the CRL is UTF-16; save it as UTF-8");
-        }
         let decoded = decode_pem_list(bytes);
         let bytes = decoded.as_deref().unwrap_or(bytes);
 

@@ -3,21 +3,17 @@
 //! The bytes are decoded and split into logical lines, with comments dropped and continuations joined. Each line is
 //! then split into an unescaped key and value.
 //!
-//! Invariant: the only error is a malformed `\u` escape. Input that Java accepts yields the same keys and values as in
-//! Java.
-//!
-//! The exception is the encoding. Java always assumes Latin-1, but paths today are UTF-8. This parser detects UTF-16
-//! and UTF-8, and uses Latin-1 only for lines that are neither. A byte order mark is dropped.
+//! Invariant: input that Java accepts yields the same keys and values as in Java, except for the encoding. Java always
+//! assumes Latin-1, but paths today are UTF-8. Keys and values are decoded like every other [text](crate::text), and
+//! comments may have any bytes.
 
 use std::borrow::Cow;
 use std::iter::Peekable;
 use std::ops::Range;
 use std::str::Chars;
 
-use crate::utf16_unit;
+use crate::{Decoded, without_mark};
 
-/// The bytes of UTF-8's byte order mark, each read as one character.
-const MARK_AS_LATIN1: &str = "\u{ef}\u{bb}\u{bf}";
 /// The UTF-16 code units that begin a surrogate pair.
 const HIGH_SURROGATES: Range<u16> = 0xd800..0xdc00;
 
@@ -32,100 +28,89 @@ pub struct Property {
     pub line: u32,
 }
 
-/// A `\u` escape that is not followed by four hexadecimal digits.
+/// A property that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("found a \\u escape without four hexadecimal digits; allowed: \\u0041, or \\\\ for a backslash")]
+#[error("{kind}")]
 pub struct ParseError {
-    /// The line number, starting at 1.
+    /// The number of the line on which the property begins, starting at 1.
     pub line: u32,
+    kind: ParseErrorKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum ParseErrorKind {
+    #[error("found a \\u escape without four hexadecimal digits; allowed: \\u0041, or \\\\ for a backslash")]
+    Escape,
+    #[error("found bytes that are not UTF-8; save the file as UTF-8, or write an escape such as \\u00fc")]
+    Encoding,
 }
 
 /// Returns all properties in file order. Duplicates are included, and the last one takes effect.
 ///
 /// # Errors
-/// On a malformed `\u` escape, which is the format's only error.
+/// If a key or a value has invalid bytes, or a malformed `\u` escape.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
-    let text = decode(bytes);
+    let file = Decoded::new(bytes);
     let mut properties = Vec::new();
-    let mut lines = NaturalLines {
-        rest: text.trim_start_matches('\u{feff}'),
-        number: 0,
-    };
+    let mut lines = NaturalLines::new(&file.text);
     while let Some((number, line)) = lines.next() {
-        if let Some(property) = parse_line(number, line, &mut lines)? {
+        if let Some(property) = parse_line(&file, number, line, &mut lines)? {
             properties.push(property);
         }
     }
     Ok(properties)
 }
 
-/// Returns the file without the properties whose key matches `is_dropped`. Everything else is preserved, including
-/// comments, except that UTF-16 is converted to UTF-8 so that other tools can read it.
+/// Returns the file without its byte order mark, and without the properties whose key matches `is_dropped`. Everything
+/// else is preserved, including comments, except that UTF-16 is converted to UTF-8 so that other tools can read it.
 ///
 /// # Errors
-/// On a malformed `\u` escape.
+/// The same as [`parse`].
 pub fn without(bytes: &[u8], is_dropped: impl Fn(&str) -> bool) -> Result<Vec<u8>, ParseError> {
-    let converted = utf16(bytes);
-    // Map each byte to one character, so that any encoding round-trips. Keys are ASCII.
-    let text = latin1(converted.as_ref().map_or(bytes, |text| text.as_bytes()));
-    let mut lines = NaturalLines {
-        rest: text.trim_start_matches(MARK_AS_LATIN1),
-        number: 0,
-    };
-    let mut kept = String::with_capacity(text.len());
+    let file = Decoded::new(bytes);
+    let mut lines = NaturalLines::new(&file.text);
+    // Copy from the bytes, so that a comment keeps its encoding. They have the same line breaks as the text.
+    let source = without_mark(bytes).unwrap_or(file.text.as_bytes());
+    let mut pieces = source.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
+    let mut kept = Vec::with_capacity(source.len());
 
     loop {
         let before = lines.rest;
         let Some((number, line)) = lines.next() else { break };
-        let property = parse_line(number, line, &mut lines)?;
-        if property.is_none_or(|property| !is_dropped(&property.key)) {
-            kept.push_str(&before[..before.len() - lines.rest.len()]);
+        let property = parse_line(&file, number, line, &mut lines)?;
+        let is_kept = property.is_none_or(|property| !is_dropped(&property.key));
+
+        let parsed = &before[..before.len() - lines.rest.len()];
+        let piece_count = parsed.split_inclusive(['\n', '\r']).count();
+        for piece in pieces.by_ref().take(piece_count) {
+            if is_kept {
+                kept.extend_from_slice(piece);
+            }
         }
     }
-    Ok(kept.chars().map(|c| u8::try_from(c).expect("it was a byte")).collect())
+    Ok(kept)
 }
 
 /// Parses the property that begins at `line`, and takes its continuations from `lines`. Returns `None` for a blank line
 /// or a comment.
-fn parse_line<'a>(number: u32, line: &'a str, lines: &mut NaturalLines<'a>) -> Result<Option<Property>, ParseError> {
+fn parse_line<'a>(
+    file: &Decoded<'_>,
+    number: u32,
+    line: &'a str,
+    lines: &mut NaturalLines<'a>,
+) -> Result<Option<Property>, ParseError> {
     let start = line.trim_start_matches(is_space);
     if start.is_empty() || start.starts_with(['#', '!']) {
         return Ok(None);
     }
     let logical = join_continuations(start, lines);
+    if !file.is_valid(&logical) {
+        return Err(ParseError {
+            line: number,
+            kind: ParseErrorKind::Encoding,
+        });
+    }
     split(&logical, number).map(Some)
-}
-
-fn decode(bytes: &[u8]) -> Cow<'_, str> {
-    if let Some(text) = utf16(bytes) {
-        return Cow::Owned(text);
-    }
-    if let Ok(text) = str::from_utf8(bytes) {
-        return Cow::Borrowed(text);
-    }
-
-    // Decode each line separately, so that an old Latin-1 comment does not corrupt a UTF-8 path on another line.
-    let lines = bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
-    lines
-        .map(|line| str::from_utf8(line).map_or_else(|_| latin1(line), str::to_owned))
-        .collect()
-}
-
-fn latin1(bytes: &[u8]) -> String {
-    bytes.iter().map(|&byte| char::from(byte)).collect()
-}
-
-/// Returns whether the file is UTF-16, as some Windows editors write it.
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    utf16_unit(bytes).is_some()
-}
-
-fn utf16(bytes: &[u8]) -> Option<String> {
-    let unit = utf16_unit(bytes)?;
-    let (pairs, _) = bytes.as_chunks();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let chars = char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER));
-    Some(chars.collect())
 }
 
 /// Returns whether the format treats `c` as white space within a line.
@@ -137,6 +122,12 @@ fn is_space(c: char) -> bool {
 struct NaturalLines<'a> {
     rest: &'a str,
     number: u32,
+}
+
+impl<'a> NaturalLines<'a> {
+    fn new(text: &'a str) -> NaturalLines<'a> {
+        NaturalLines { rest: text, number: 0 }
+    }
 }
 
 impl<'a> Iterator for NaturalLines<'a> {
@@ -188,11 +179,13 @@ fn split(logical: &str, line: u32) -> Result<Property, ParseError> {
         .strip_prefix(['=', ':'])
         .unwrap_or(rest)
         .trim_start_matches(is_space);
-    Ok(Property {
-        key: unescape(key, line)?,
-        value: unescape(value, line)?,
-        line,
-    })
+    let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
+        return Err(ParseError {
+            line,
+            kind: ParseErrorKind::Escape,
+        });
+    };
+    Ok(Property { key, value, line })
 }
 
 /// Returns the position of the first unescaped separator, or the length of the line if it has none.
@@ -207,7 +200,8 @@ fn key_len(logical: &str) -> usize {
     logical.len()
 }
 
-fn unescape(text: &str, line: u32) -> Result<String, ParseError> {
+/// Returns `None` if a `\u` escape is malformed.
+fn unescape(text: &str) -> Option<String> {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
@@ -220,12 +214,12 @@ fn unescape(text: &str, line: u32) -> Result<String, ParseError> {
             Some('n') => plain.push('\n'),
             Some('r') => plain.push('\r'),
             Some('f') => plain.push('\u{c}'),
-            Some('u') => plain.push(unicode(&mut chars).ok_or(ParseError { line })?),
+            Some('u') => plain.push(unicode(&mut chars)?),
             Some(other) => plain.push(other),
             None => {}
         }
     }
-    Ok(plain)
+    Some(plain)
 }
 
 /// Decodes a `\u` escape, or two that form a surrogate pair. An unpaired surrogate becomes U+FFFD.
@@ -260,6 +254,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::tests::as_utf16;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
         parse(text.as_bytes())
@@ -273,6 +268,11 @@ mod tests {
         let all = pairs(text);
         assert_eq!(all.len(), 1, "{text:?} gave {all:?}");
         all.into_iter().next().unwrap()
+    }
+
+    fn failure(bytes: &[u8]) -> (u32, ParseErrorKind) {
+        let error = parse(bytes).unwrap_err();
+        (error.line, error.kind)
     }
 
     fn owned(key: &str, value: &str) -> (String, String) {
@@ -335,8 +335,8 @@ mod tests {
     fn escapes_are_undone() {
         assert_eq!(pair(r"a\ b\=c\:d=\t\n\\\q\u0041"), owned("a b=c:d", "\t\n\\qA"));
         assert_eq!(pair(r"a=\ud83d\ude00\ud83d!"), owned("a", "\u{1f600}\u{fffd}!"));
-        assert_eq!(parse(b"x=1\na=\\u12g4"), Err(ParseError { line: 2 }));
-        assert_eq!(parse(b"a=\\u12"), Err(ParseError { line: 1 }));
+        assert_eq!(failure(b"x=1\na=\\u12g4"), (2, ParseErrorKind::Escape));
+        assert_eq!(failure(b"a=\\u12"), (1, ParseErrorKind::Escape));
     }
 
     #[test]
@@ -351,39 +351,32 @@ mod tests {
     }
 
     #[test]
-    fn utf8_is_read_as_such_and_other_bytes_as_latin_1() {
+    fn comments_may_have_any_encoding() {
         assert_eq!(pair("\u{feff}dir=/dätä"), owned("dir", "/dätä"));
-        assert_eq!(parse(b"dir=/d\xe4t\xe4").unwrap()[0].value, "/dätä");
         // Regression: one Latin-1 comment corrupted every UTF-8 path.
-        assert_eq!(parse("#\u{fc}\ndir=/d\u{e4}".as_bytes()).unwrap()[0].value, "/dä");
         assert_eq!(parse(b"# f\xfcr\r\ndir=/d\xc3\xa4").unwrap()[0].value, "/dä");
+        // The comment ends with the first byte of a longer character.
+        assert_eq!(parse(b"! caf\xe9\rdir=/d\xc3\xa4").unwrap()[0].value, "/dä");
     }
 
     #[test]
-    fn utf16_is_read_with_its_mark_and_without() {
-        let text = "tickTime=2000\r\ndir=/d\u{e4}\u{1f600}\r\n";
-        for mark in ["", "\u{feff}"] {
-            let units: Vec<u16> = format!("{mark}{text}").encode_utf16().collect();
-            for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-                let mut bytes: Vec<u8> = units.iter().flat_map(|unit| to_bytes(*unit)).collect();
-                assert_eq!(parse(&bytes).unwrap(), parse(text.as_bytes()).unwrap());
-                assert_eq!(
-                    without(&bytes, |key| key == "tickTime").unwrap(),
-                    "dir=/d\u{e4}\u{1f600}\r\n".as_bytes()
-                );
-                bytes.push(b'x');
-                assert_eq!(
-                    parse(&bytes).unwrap().len(),
-                    2,
-                    "an incomplete code unit at the end is ignored"
-                );
-            }
-        }
+    fn invalid_bytes_in_a_property_are_reported_with_its_line() {
+        assert_eq!(failure(b"# f\xfcr\ndir=/d\xe4t\xe4"), (2, ParseErrorKind::Encoding));
+        assert_eq!(failure(b"a=1\r\rk\xe9y=2"), (3, ParseErrorKind::Encoding));
+        assert_eq!(failure(b"a=1\\\n# \xe9"), (1, ParseErrorKind::Encoding));
+        assert_eq!(parse(b"# f\xfcr\na=\\u00fc\\ufffd").unwrap()[0].value, "ü\u{fffd}");
+    }
 
-        assert!(!is_utf16(b""));
-        assert!(!is_utf16(b"a"));
-        assert!(!is_utf16(b"\0\0"));
-        assert!(!is_utf16(b"a=b"));
+    #[test]
+    fn utf16_is_read_and_rewritten_as_utf8() {
+        let text = "tickTime=2000\r\ndir=/d\u{e4}\u{1f600}\r\n";
+        for bytes in as_utf16(text) {
+            assert_eq!(parse(&bytes).unwrap(), parse(text.as_bytes()).unwrap());
+            assert_eq!(
+                without(&bytes, |key| key == "tickTime").unwrap(),
+                "dir=/d\u{e4}\u{1f600}\r\n".as_bytes()
+            );
+        }
     }
 
     #[test]
@@ -396,6 +389,10 @@ mod tests {
         assert_eq!(
             without(b"\xef\xbb\xbfgone=1\na=1", |key| key == "gone").unwrap(),
             b"a=1"
+        );
+        assert_eq!(
+            without(b"#\xe9\rgone=1\\\r\n 2\r\n\n#\xe9", |key| key == "gone").unwrap(),
+            b"#\xe9\r\n#\xe9"
         );
     }
 
@@ -425,9 +422,6 @@ mod tests {
                 text += &format!("{}={}\n", escape(key), escape(value));
             }
 
-            // Skip input that starts with a byte order mark, which is dropped, or that has a zero byte that makes it
-            // look like UTF-16.
-            prop_assume!(!text.starts_with('\u{feff}') && !is_utf16(text.as_bytes()));
             prop_assert_eq!(pairs(&text), entries);
         }
     }

@@ -184,7 +184,7 @@ fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchError> {
 fn read_report(path: &Path) -> io::Result<Report> {
     let bytes = user_file::read(path, RESULT_LEN_MAX)?;
     let text = user_file::text(&bytes)?;
-    Ok(serde_json::from_str(text)?)
+    Ok(serde_json::from_str(&text)?)
 }
 
 /// Runs the benchmark, and writes its result to every output that the options select.

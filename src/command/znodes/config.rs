@@ -188,7 +188,7 @@ fn read_value(file: &str) -> Result<String, CommandError> {
     let bytes = bytes.map_err(|error| format!("{name}: {error}"))?;
     let value = user_file::text(&bytes).map_err(|error| format!("{name}: {error}"))?;
     let line = value.strip_suffix("\r\n").or(value.strip_suffix('\n'));
-    Ok(line.unwrap_or(value).to_owned())
+    Ok(line.unwrap_or(&value).to_owned())
 }
 
 fn read_stdin() -> io::Result<Vec<u8>> {

@@ -12,8 +12,6 @@ use runtime::task_limit::explain_thread;
 
 /// The maximum length of a line or value, in bytes. The client could not read a longer znode.
 pub const INPUT_LEN_MAX: usize = 64 << 20;
-/// The byte order mark that some editors put at the start of a UTF-8 file.
-pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// The size of the read buffer. A batch of several lines has at most twice as many bytes.
 const BUFFER_LEN: usize = 64 << 10;
 
@@ -98,13 +96,7 @@ impl<R: Read> Batches<R> {
 
         if self.is_at_start {
             self.is_at_start = false;
-            let has_utf16_mark = matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-            if has_utf16_mark {
-                return Err(io::Error::other("the text is in UTF-16; convert it to UTF-8"));
-            }
-            if line.starts_with(BYTE_ORDER_MARK) {
-                line.drain(..BYTE_ORDER_MARK.len());
-            }
+            line = user_file::without_mark(&line).map_err(io::Error::other)?.to_vec();
         }
 
         if line.is_empty() {

@@ -85,9 +85,7 @@ pub(super) fn read(settings: &mut Settings) -> Option<LoginFile> {
         }
     };
 
-    let logins = LoginFile { key, path, sections };
-    warn_of_invalid_utf8(settings, &logins);
-    Some(logins)
+    Some(LoginFile { key, path, sections })
 }
 
 /// Why the sections of a login file cannot be read.
@@ -102,16 +100,6 @@ enum ReadError {
 fn read_sections(settings: &Settings, path: &Path) -> Result<Sections, ReadError> {
     let text = user_file::read_lossy_text(path)?;
     Ok(login_file::parse(&text, |name| property(settings, name))?)
-}
-
-fn warn_of_invalid_utf8(settings: &mut Settings, logins: &LoginFile) {
-    let entries = logins.sections.values().flatten();
-    for (name, value) in entries.flat_map(|entry| &entry.options) {
-        if name.contains(char::REPLACEMENT_CHARACTER) || value.contains(char::REPLACEMENT_CHARACTER) {
-            let problem = "has bytes that are not UTF-8, which are read as U+FFFD; save the file as UTF-8";
-            settings.warning(logins.key, format!("{}: {name} {problem}", logins.path));
-        }
-    }
 }
 
 /// Builds the SASL settings for the client port.

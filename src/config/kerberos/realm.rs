@@ -48,11 +48,10 @@ fn search(path: &Path, files_left: &mut usize) -> Result<Option<String>, RealmEr
     *files_left = files_left
         .checked_sub(1)
         .ok_or_else(|| failed(io::Error::other("too many includes")))?;
-    let bytes = match user_file::read(path, user_file::TEXT_LEN_MAX) {
+    let text = match user_file::read_lossy_text(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        bytes => bytes.map_err(failed)?,
+        text => text.map_err(failed)?,
     };
-    let text = user_file::lossy_text(&bytes).map_err(|error| failed(error.into()))?;
 
     for directive in directives(&text) {
         let included = match directive {
@@ -95,7 +94,7 @@ fn directives(text: &str) -> Vec<Directive<'_>> {
     let mut in_libdefaults = false;
     // The number of open `{ ... }` subsections. A `default_realm` inside one is not the default realm.
     let mut depth = 0usize;
-    for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim) {
+    for line in text.split(['\n', '\r']).map(str::trim) {
         if line.starts_with(['#', ';']) {
             continue;
         }

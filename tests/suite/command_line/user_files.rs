@@ -1,5 +1,5 @@
-//! Every file that a user saves is read with a byte order mark. Another encoding or an endless file is rejected, with
-//! the cause.
+//! Every file that a user saves is read with a byte order mark, also as UTF-16. Another encoding or an endless file is
+//! rejected, with the cause.
 
 use std::fs;
 use std::path::Path;
@@ -26,10 +26,22 @@ fn run_in(folder: &Path, words: &str, file: &str) -> Finished {
     run(&mut command, LIMIT)
 }
 
+/// An encoding that a byte order mark can declare.
+#[derive(Clone, Copy)]
+enum Encoding {
+    Utf8,
+    Utf16,
+}
+
 /// Saves a file with a byte order mark and CRLF line endings, as an editor on Windows does. Returns its path.
-fn save_like_windows(folder: &Path, name: &str, text: &str) -> String {
+fn save_like_windows(folder: &Path, name: &str, text: &str, encoding: Encoding) -> String {
+    let text = format!("{BOM}{}", text.replace('\n', "\r\n"));
+    let bytes = match encoding {
+        Encoding::Utf8 => text.into_bytes(),
+        Encoding::Utf16 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    };
     let path = folder.join(name);
-    fs::write(&path, format!("{BOM}{}", text.replace('\n', "\r\n"))).expect("the directory is writable");
+    fs::write(&path, bytes).expect("the directory is writable");
     path.display().to_string()
 }
 
@@ -40,7 +52,7 @@ enum Latin1 {
     Tolerated,
 }
 
-/// Checks that the command `words` rejects the file `name` if it is UTF-16 or endless. `latin1` tells whether the
+/// Checks that the command `words` rejects the file `name` if it is endless. `latin1` tells whether the
 /// command must also reject Latin-1.
 fn check_rejections(folder: &Path, words: &str, name: &str, latin1: Latin1) {
     let path = folder.join(name);
@@ -52,10 +64,6 @@ fn check_rejections(folder: &Path, words: &str, name: &str, latin1: Latin1) {
         assert!(finished.stderr.contains(cause), "{words}: {cause}: {finished:?}");
         fs::remove_file(&path).expect("the file exists");
     };
-
-    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    fs::write(&path, utf16).expect("the directory is writable");
-    assert_rejected_and_remove("the file is UTF-16");
 
     if latin1 == Latin1::Rejected {
         fs::write(&path, [text.as_bytes(), b"caf\xe9\n"].concat()).expect("the directory is writable");
@@ -120,13 +128,24 @@ fn other_encodings_and_endless_files_are_rejected_with_the_cause() {
 #[test]
 #[ignore = "needs other programs"]
 fn a_byte_order_mark_is_ignored() {
+    check_files_with_a_mark(Encoding::Utf8);
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn utf16_with_a_byte_order_mark_is_read() {
+    check_files_with_a_mark(Encoding::Utf16);
+}
+
+/// Checks that a server and its clients work with files in `encoding`.
+fn check_files_with_a_mark(encoding: Encoding) {
     let authority = Authority::new();
     let secure = free_address();
     authority.issue("server", "/CN=server", LOOPBACK);
     let folder = &authority.path("");
 
-    let save = |name: &str, text: &str| save_like_windows(folder, name, text);
-    let save_again = |name: &str| save(name, &fs::read_to_string(folder.join(name)).unwrap());
+    let save = |name: &str, text: &str| save_like_windows(folder, name, text, encoding);
+    let save_again = |name: &str| save(name, &fs::read_to_string(folder.join(name)).expect("the file exists"));
 
     let ca = save_again("ca.pem");
     save_again("server.pem");
@@ -157,19 +176,19 @@ fn a_byte_order_mark_is_ignored() {
     save("result.json", &result.stdout);
     run_in(folder, "bench report FILE", "result.json").expect_success("report");
 
-    assert_configurations_ignore_the_mark(folder);
+    assert_configurations_ignore_the_mark(folder, encoding);
 }
 
 /// Checks that a `myid`, a zoo.cfg and the proxy's configuration are parsed despite a byte order mark.
-fn assert_configurations_ignore_the_mark(folder: &Path) {
-    save_like_windows(folder, "myid", "7\n");
+fn assert_configurations_ignore_the_mark(folder: &Path, encoding: Encoding) {
+    save_like_windows(folder, "myid", "7\n", encoding);
     let zoo_cfg = "dataDir=.\nserver.7=127.0.0.1:2888:3888;2187\nserver.8=127.0.0.1:2889:3889:observer;2188\n";
-    save_like_windows(folder, "zoo.cfg", zoo_cfg);
+    save_like_windows(folder, "zoo.cfg", zoo_cfg, encoding);
     let words = "check-config -DstandaloneEnabled=false -DinitLimit=5 -DsyncLimit=2 FILE";
     let checked = run_in(folder, words, "zoo.cfg").expect_success("check-config");
     assert_contains(&checked.stdout, "myid=7");
 
-    save_like_windows(folder, "proxy.toml", "threads = 0\n");
+    save_like_windows(folder, "proxy.toml", "threads = 0\n", encoding);
     let refused = run_in(folder, "proxy --config FILE", "proxy.toml");
     assert_contains(&refused.stderr, "threads: 0 is not in");
 }
@@ -185,14 +204,17 @@ fn files_of_java_may_have_latin1_comments_and_any_line_ending() {
     save("myid", b"7\r# caf\xe9\r");
     save(
         "logins",
-        b"// caf\xe9\rServer { a.DigestLoginModule required user_amy=\"pw\" user_bob=\"\xe9\"; };\r",
+        b"// caf\xe9\rServer { a.DigestLoginModule required user_amy=\"pw\"; };\r",
     );
 
-    let warnings = run_in(folder.path(), "check-config FILE", "zoo.cfg")
-        .expect_success("check-config")
-        .stderr;
-    assert_contains(&warnings, "user_bob has bytes that are not UTF-8");
-    assert_lacks(&warnings, "user_amy");
+    let check = || run_in(folder.path(), "check-config FILE", "zoo.cfg");
+    assert_lacks(&check().expect_success("check-config").stderr, "UTF-8");
+
+    save(
+        "logins",
+        b"Server {\na.DigestLoginModule required user_bob=\"\xe9\"; };\n",
+    );
+    assert_exit(&check(), exit_code::USAGE, "line 2: found bytes that are not UTF-8");
 
     save("krb5.conf", b"# caf\xe9\r[libdefaults]\rdefault_realm = A\r");
     let realm = config::kerberos::realm::default_realm([&*folder.path().join("krb5.conf")]);

@@ -441,7 +441,8 @@ fn describe(error: &Error) -> String {
 /// # Panics
 /// If a valid template is no longer valid afterwards, or its number of lines has changed.
 pub fn fuzz_template(bytes: &[u8]) {
-    let Ok(source) = user_file::text(bytes) else { return };
+    let Ok(text) = user_file::text(bytes) else { return };
+    let source: &str = &text;
     let syntax = environment().syntax().clone();
     let Ok(template) = check_depth(source, &syntax).and_then(|()| parse(source, "", syntax.clone())) else {
         return;

@@ -21,7 +21,6 @@ use crate::job::Job;
 use crate::options::client::{ClientArguments, node_path};
 use crate::options::recipe::node_name;
 use crate::znodes::input::read_value;
-use crate::znodes::line_stream::BYTE_ORDER_MARK;
 
 /// The shortest interval between health checks. In less time, a check's processes might not even start.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -99,9 +98,10 @@ fn payload(options: &Register) -> Result<Value, CommandError> {
     let Some(file) = &options.payload_file else {
         return Ok(options.payload.clone().unwrap_or_default());
     };
-    let text = read_value(file)?;
-    serde_json::from_slice(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text))
-        .map_err(|error| format!("the payload in {} is not JSON in UTF-8: {error}", file.display()).into())
+    let bytes = read_value(file)?;
+    let text = user_file::text(&bytes).map_err(|error| format!("{}: {error}", file.display()))?;
+    serde_json::from_str(&text)
+        .map_err(|error| format!("the payload in {} is not JSON: {error}", file.display()).into())
 }
 
 /// Keeps the instance registered until a signal arrives, or until the command exits if there is one.

@@ -329,6 +329,16 @@ fn trailing_comments_and_quotes_cause_a_warning() {
 }
 
 #[test]
+fn a_value_that_is_not_utf8_is_refused_with_its_line() {
+    let folder = ConfigDir::new("");
+    fs::write(folder.file(), b"clientPort=2181\ndataDir=/d\xe4ta\n").unwrap();
+    assert_only(
+        &folder.problems(&[]),
+        "zoo.cfg:2: syntax: found bytes that are not UTF-8",
+    );
+}
+
+#[test]
 fn common_encodings_and_line_endings_are_accepted() {
     // The text has non-ASCII letters, all three separators, and a value that continues on the next line.
     let text =
@@ -343,12 +353,12 @@ fn common_encodings_and_line_endings_are_accepted() {
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
         .collect::<Vec<u8>>();
-    let latin1 = text.chars().map(|c| u8::try_from(c).unwrap()).collect();
+    let latin1_comment = [&b"# caf\xe9\n"[..], text.as_bytes()].concat();
 
     for bytes in [
         format!("\u{feff}{text}").into_bytes(),
         text.replace("\r\n", "\r").into_bytes(),
-        latin1,
+        latin1_comment,
         utf16,
     ] {
         fs::write(folder.file(), &bytes).unwrap();

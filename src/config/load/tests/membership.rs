@@ -213,8 +213,8 @@ fn an_invalid_server_id_is_refused() {
     assert_eq!(ensemble_problems("", "4"), [unlisted]);
 
     let folder = member(ENSEMBLE, "1");
-    fs::write(folder.path().join("myid"), b"\xff\xfe").unwrap();
-    assert!(folder.problems(&[])[0].contains("the file is UTF-16"));
+    fs::write(folder.path().join("myid"), b"1\xe9").unwrap();
+    assert!(folder.problems(&[])[0].contains("allowed: a number"));
 
     let id_too_high = ensemble_problems("extendedTypesEnabled=true\nserver.255=z:1:2", "255");
     assert_eq!(id_too_high.len(), 1, "{id_too_high:?}");

@@ -26,14 +26,9 @@ fn a_script_is_read_as_utf8_or_refused_with_its_line() {
     let refused = script(b"create /one\ncreate /two M\xfcnchen\ncreate /three\n");
     assert_refused(&refused, "line 2: byte 14 (0xfc) is not valid UTF-8");
 
-    for mark in ["\u{feff}", ""] {
-        for encode in [u16::to_le_bytes, u16::to_be_bytes] {
-            let text: Vec<u8> = format!("{mark}create /wide\n")
-                .encode_utf16()
-                .flat_map(encode)
-                .collect();
-            assert_refused(&script(&text), "line 1: the text is UTF-16");
-        }
+    for encode in [u16::to_le_bytes, u16::to_be_bytes] {
+        let text: Vec<u8> = "\u{feff}create /wide\n".encode_utf16().flat_map(encode).collect();
+        assert_refused(&script(&text), "line 1: the text is UTF-16");
     }
 
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[one, zookeeper]");

@@ -230,12 +230,11 @@ fn expressions_keep_their_meaning() {
 }
 
 #[test]
-fn a_template_is_utf8_with_or_without_a_byte_order_mark() {
+fn a_template_is_utf8_unless_its_byte_order_mark_declares_utf16() {
     let shell = with_settings();
     assert_eq!(render(&shell, "\u{feff}{{ port }}\r\né\r\n").stdout, "9\r\né\r\n");
     assert_error(&render(&shell, b"a\n\ncaf\xe9"), "t: line 3 is not UTF-8");
-    assert_error(&render(&shell, b"\xff\xfea\0"), "t: the file is UTF-16");
-    assert_error(&render(&shell, b"a\0\n\0"), "t: the file is UTF-16");
+    assert_eq!(render(&shell, b"\xff\xfe\xe9\0\n\0").stdout, "é\n");
 }
 
 #[test]
