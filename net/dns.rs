@@ -12,14 +12,14 @@
 //! Invariant: a host check never uses a remembered answer after the resolver has reported that the name does not exist.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
-use runtime::blocking::{self, ThreadPool};
-use runtime::timeout;
+use runtime::blocking::ThreadPool;
+pub use runtime::resolver::LookupError;
+use runtime::{resolver, timeout};
 
 /// The age from which a cached result is looked up again.
 const REFRESH_AFTER: Duration = Duration::from_secs(2);
@@ -39,31 +39,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const REMEMBERED_MAX: usize = 1024;
 
 type Answer<T> = Result<T, LookupError>;
-
-/// Why a lookup has failed.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum LookupError {
-    /// The resolver has reported that the name does not exist.
-    #[error("no such host name: {0}")]
-    NoSuchHost(String),
-    /// The resolver has not answered.
-    #[error("cannot resolve the host name: {0}")]
-    Unavailable(String),
-}
-
-impl From<io::Error> for LookupError {
-    /// Classifies a resolver's error by its message, because the resolver reports most causes only as text.
-    fn from(error: io::Error) -> LookupError {
-        let detail = error.to_string().replace("failed to lookup address information: ", "");
-        // The first letter is left out to match both "Temporary" and "temporary".
-        let is_temporary = detail.contains("emporary") || error.raw_os_error().is_some();
-        if is_temporary {
-            LookupError::Unavailable(detail)
-        } else {
-            LookupError::NoSuchHost(detail)
-        }
-    }
-}
 
 /// The answers that a server remembers. Clones share them.
 #[derive(Clone, Debug)]
@@ -346,7 +321,7 @@ fn unbracketed(host: &str) -> &str {
 }
 
 fn look_up_addresses(host: &str) -> Answer<Vec<SocketAddr>> {
-    let addresses = blocking::resolve(unbracketed(host))?;
+    let addresses = resolver::addresses(unbracketed(host))?;
     if addresses.is_empty() {
         Err(LookupError::NoSuchHost("it has no address".into()))
     } else {
@@ -356,7 +331,7 @@ fn look_up_addresses(host: &str) -> Answer<Vec<SocketAddr>> {
 
 fn look_up_name(address: &str) -> Answer<String> {
     let address = literal(address).ok_or_else(|| LookupError::NoSuchHost(address.into()))?;
-    Ok(dns_lookup::lookup_addr(&address)?)
+    resolver::host_name(address)
 }
 
 #[cfg(test)]
@@ -398,8 +373,8 @@ mod tests {
             assert_eq!(lookups.get(&pool, "a", Purpose::Connect).await, Ok(dialled));
             lookups.get(&pool, "a", Purpose::Check).await.ok()
         };
-        let outage = || Err(io::Error::other("Temporary failure in name resolution").into());
-        let withdrawal = Err(io::Error::other("Name or service not known").into());
+        let outage = || Err(LookupError::Unavailable("down".into()));
+        let withdrawal = Err(LookupError::NoSuchHost("unknown".into()));
 
         executor.run(async {
             assert_eq!(checked_after(Ok(1), 1).await, Some(1));

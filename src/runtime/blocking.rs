@@ -4,7 +4,6 @@
 //! futures do not depend on a particular executor: the admin port's tokio runtime uses them too.
 
 use std::collections::VecDeque;
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -190,18 +189,6 @@ pub fn pause(time: Duration) {
     if environment::current().is_none() {
         thread::sleep(time);
     }
-}
-
-/// Looks up the addresses of a host, with port 0. It blocks.
-///
-/// # Errors
-/// The resolver fails, or does not know the name.
-pub fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
-    let Some(environment) = environment::current() else {
-        return Ok((host, 0).to_socket_addrs()?.collect());
-    };
-    let ips = environment.resolve(host)?;
-    Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect())
 }
 
 impl fmt::Debug for ThreadPool {

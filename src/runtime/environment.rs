@@ -15,6 +15,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
 pub use crate::event_loop::simulated::{MainFuture, SimulatedExecutor};
+use crate::resolver::LookupError;
 
 /// A simulated machine.
 pub trait Environment {
@@ -31,7 +32,7 @@ pub trait Environment {
     /// Starts to connect. The attempt ends after `timeout`.
     fn connect(&self, address: SocketAddr, timeout: Duration) -> io::Result<Box<dyn SimulatedStream>>;
     /// Returns the addresses of a host.
-    fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>>;
+    fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, LookupError>;
     /// Starts a thread that runs `main` on a [`SimulatedExecutor`].
     fn start_executor(&self, name: &str, main: MainFuture);
     /// Runs `call` later, after the earlier calls of the thread pool named `pool`.

@@ -25,6 +25,7 @@ pub mod mutex;
 pub mod notify;
 pub mod polling;
 pub mod request_channel;
+pub mod resolver;
 pub mod retransmission;
 pub mod send_batch;
 pub mod socket;

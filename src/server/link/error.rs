@@ -88,16 +88,11 @@ mod tests {
 
     #[test]
     fn an_unknown_host_differs_from_a_resolver_failure() {
-        let lookup_error = |detail: &str| {
-            let error = io::Error::other(format!("failed to lookup address information: {detail}"));
-            LinkError::Lookup(error.into())
-        };
-
-        let unknown = lookup_error("Name or service not known");
+        let unknown = LinkError::Lookup(LookupError::NoSuchHost("Name or service not known".into()));
         assert_eq!(unknown.to_string(), "no such host name: Name or service not known");
         assert!(unknown.is_unreachable());
 
-        let down = lookup_error("Temporary failure in name resolution");
+        let down = LinkError::Lookup(LookupError::Unavailable("Temporary failure in name resolution".into()));
         assert_eq!(
             down.to_string(),
             "cannot resolve the host name: Temporary failure in name resolution"

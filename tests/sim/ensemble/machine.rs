@@ -23,6 +23,7 @@ use config::auto_limits::Resources;
 use config::{ClientPorts, LocalSettings};
 use data_dir::host::{FixedLimits, Host};
 use runtime::environment::{self, Environment, MainFuture, SimulatedListener, SimulatedStream};
+use runtime::resolver::LookupError;
 use runtime::work::Slice;
 use support::random::Random;
 use zab::config::EnsembleConfig;
@@ -231,7 +232,7 @@ impl Environment for Machine {
         sockets::connect(self, address, timeout)
     }
 
-    fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+    fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
         match node_of(host) {
             // As in a pod's /etc/hosts, a machine's own name is never cached.
             Some(node) if self.dns_faults.get() == 0 && node == self.claimed_node => {
@@ -240,7 +241,7 @@ impl Environment for Machine {
             Some(node) if self.dns_faults.get() == 0 => {
                 Ok(vec![address_of(node, self.subnets.borrow()[node].in_dns())])
             }
-            _ => Err(io::Error::other("Temporary failure in name resolution")),
+            _ => Err(LookupError::Unavailable("Temporary failure in name resolution".into())),
         }
     }
 
