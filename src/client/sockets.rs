@@ -86,7 +86,7 @@ pub fn now() -> Millis {
 /// Creates a client for these servers, with the TLS settings of the process. It is not yet connected.
 ///
 /// # Panics
-/// If `servers` is empty.
+/// If `servers` is empty, or the kernel provides no random numbers.
 pub fn client(servers: Vec<Address>, config: SessionConfig) -> Client {
     let options = ClientOptions {
         tls: transport::process_wide().cloned(),

@@ -170,6 +170,8 @@ enum SetupError {
     Tls(#[from] TlsError),
     #[error("--tls only applies to client commands; to serve TLS, set secureClientPort in the configuration")]
     TlsForServer,
+    #[error(transparent)]
+    Random(std::io::Error),
 }
 
 impl LogArguments {
@@ -214,6 +216,7 @@ fn prepare() -> Result<Command, SetupError> {
     let tls: TlsArguments = parse_or_exit(&matches, &mut definition);
 
     line.log.init()?;
+    random::check().map_err(SetupError::Random)?;
     if tls_scope::is_client(&matches) {
         tls.apply()?;
     } else if matches!(line.command, Command::Server(_)) && tls.is_on_command_line() {

@@ -1,10 +1,9 @@
 //! Random numbers from the kernel, for secrets, ids, salts, seeds and jitter.
+//!
+//! There is no fallback, because any other source could be guessed.
 
 use std::cell::Cell;
-use std::hash::{DefaultHasher, Hasher as _};
 use std::io;
-use std::sync::Once;
-use std::time::SystemTime;
 
 /// The number of 64-bit values in a nonce.
 const NONCE_DRAWS: usize = 3;
@@ -18,27 +17,27 @@ pub fn set_source(source: Option<fn() -> u64>) {
     SOURCE.set(source);
 }
 
+/// Checks that the kernel provides random numbers. A program calls this at its start, so that [`bits`] does not panic.
+///
+/// # Errors
+/// The kernel refuses, for example because of a seccomp filter.
+pub fn check() -> io::Result<()> {
+    getrandom::u64().map_err(refused)?;
+    Ok(())
+}
+
 /// Returns 64 random bits. For a secret, use [`nonce`].
 ///
-/// If `getrandom` fails, for example because of a seccomp filter, an error is logged and the bits are derived from the
-/// clock and the process id. That is sufficient for jitter and for ids that need not be secret.
+/// # Panics
+/// If [`check`] would fail.
 pub fn bits() -> u64 {
-    draw().unwrap_or_else(|error| {
-        static LOGGED: Once = Once::new();
-        LOGGED.call_once(|| {
-            tracing::error!(
-                "cannot get random numbers from the kernel ({error}), so ids and seeds are derived from the clock. \
-                 Allow the getrandom(2) system call"
-            );
-        });
-        bits_from_clock()
-    })
+    draw().unwrap_or_else(|error| panic!("{}", refused(error)))
 }
 
 /// Returns an unpredictable string of 48 hex digits, for a password or a challenge.
 ///
 /// # Errors
-/// The kernel provides no random numbers. There is no fallback, because anything else could be guessed.
+/// The same as [`check`].
 pub fn nonce() -> io::Result<String> {
     nonce_from(draw)
 }
@@ -46,11 +45,7 @@ pub fn nonce() -> io::Result<String> {
 fn nonce_from(draw: fn() -> Result<u64, getrandom::Error>) -> io::Result<String> {
     let mut digits = String::new();
     for _ in 0..NONCE_DRAWS {
-        let bits = draw().map_err(|error| {
-            let text =
-                format!("cannot get random numbers from the kernel ({error}); allow the getrandom(2) system call");
-            io::Error::other(text)
-        })?;
+        let bits = draw().map_err(refused)?;
         digits += &format!("{bits:016x}");
     }
     Ok(digits)
@@ -63,14 +58,9 @@ fn draw() -> Result<u64, getrandom::Error> {
     }
 }
 
-fn bits_from_clock() -> u64 {
-    let mut hasher = DefaultHasher::new();
-    let now = SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
-    hasher.write_u128(now.as_nanos());
-    hasher.write_u32(std::process::id());
-    hasher.finish()
+fn refused(error: getrandom::Error) -> io::Error {
+    let text = format!("cannot get random numbers from the kernel ({error}); allow the getrandom(2) system call");
+    io::Error::other(text)
 }
 
 #[cfg(test)]

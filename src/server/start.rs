@@ -94,6 +94,7 @@ pub fn run_with(
     options: StartOptions,
 ) -> Result<Ended, RunError> {
     disable_core_dumps();
+    random::check().map_err(|source| RunError::Runtime(source.into()))?;
     let audit = config.local.audit.clone();
     if let Some(file) = audit.as_ref().and_then(|audit| audit.file.as_ref()) {
         audit::open(file).map_err(|source| RunError::Audit {
