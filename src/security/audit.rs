@@ -26,7 +26,7 @@ use time_format::dates;
 const LOGGER_SHORT: &str = "o.a.z.a.Slf4jAuditLogger";
 
 /// The user that the server runs as. Looked up once, so that a frontend never has to read the user database.
-pub static OWN_USER: LazyLock<String> = LazyLock::new(|| host::user().name);
+pub static OWN_USER: LazyLock<String> = LazyLock::new(|| host::user().name.clone());
 /// Whether the server has started serving clients.
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 /// The audit file and its path, if one is configured.

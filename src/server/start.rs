@@ -95,6 +95,8 @@ pub fn run_with(
 ) -> Result<Ended, RunError> {
     disable_core_dumps();
     random::check().map_err(|source| RunError::Runtime(source.into()))?;
+    // Look the user up now, so that no executor waits for a directory service.
+    status::host::user();
     let audit = config.local.audit.clone();
     if let Some(file) = audit.as_ref().and_then(|audit| audit.file.as_ref()) {
         audit::open(file).map_err(|source| RunError::Audit {

@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
+use nix::unistd;
 use proto::VERSION_TEXT;
 
 /// The value in `envi` of a property that does not exist, as in ZooKeeper.
@@ -40,26 +42,22 @@ pub struct User {
     pub home: String,
 }
 
-/// Returns this process's user, from /etc/passwd or else the environment.
-pub fn user() -> User {
-    // The positions of the fields in passwd(5).
-    const NAME: usize = 0;
-    const UID: usize = 2;
-    const HOME: usize = 5;
+/// Returns this process's user. The first call may wait for a directory service, so a server makes it at its start.
+pub fn user() -> &'static User {
+    static USER: LazyLock<User> = LazyLock::new(look_up_user);
+    &USER
+}
 
-    let passwd = fs::read("/etc/passwd").unwrap_or_default();
-    let passwd = String::from_utf8_lossy(&passwd);
-    let uid = rustix::process::getuid().as_raw().to_string();
-    let entry = passwd.lines().find(|line| line.split(':').nth(UID) == Some(&uid));
-    let fields: Vec<&str> = entry.unwrap_or_default().split(':').collect();
-
-    let field = |position: usize, variable: &str| match fields.get(position) {
-        Some(found) if !found.is_empty() => (*found).to_owned(),
-        _ => std::env::var(variable).unwrap_or_else(|_| NOT_AVAILABLE.to_owned()),
-    };
-    User {
-        name: field(NAME, "USER"),
-        home: field(HOME, "HOME"),
+fn look_up_user() -> User {
+    match unistd::User::from_uid(unistd::getuid()) {
+        Ok(Some(entry)) => User {
+            name: entry.name,
+            home: entry.dir.display().to_string(),
+        },
+        Ok(None) | Err(_) => User {
+            name: NOT_AVAILABLE.to_owned(),
+            home: NOT_AVAILABLE.to_owned(),
+        },
     }
 }
 
@@ -179,8 +177,8 @@ pub fn environment() -> Vec<(&'static str, String)> {
         ("os.name", "Linux".to_owned()),
         ("os.arch", java_arch().to_owned()),
         ("os.version", kernel_release()),
-        ("user.name", user.name),
-        ("user.home", user.home),
+        ("user.name", user.name.clone()),
+        ("user.home", user.home.clone()),
         ("user.dir", directory),
         ("os.memory.free", memory_text(&meminfo, "MemAvailable:")),
         ("os.memory.max", memory_text(&meminfo, "MemTotal:")),

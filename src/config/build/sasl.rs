@@ -1,9 +1,10 @@
 //! Builds the SASL settings for clients, from Java's login (JAAS) file and related settings.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
+use nix::unistd::{User, getuid};
 use sasl::gssapi;
 use sasl::login_file::{self, LoginFileError, Sections};
 
@@ -279,24 +280,16 @@ fn property(settings: &Settings, name: &str) -> Option<String> {
     }
 }
 
-/// Returns the name of the process's user. A user from a directory service is not in /etc/passwd, so `$USER` is the
-/// fallback.
+/// Returns the name of the process's user.
 fn user_name() -> Option<String> {
-    let uid = rustix::process::getuid().as_raw().to_string();
-    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    for line in users.lines() {
-        let fields: Vec<&str> = line.split(':').collect();
-        if let [name, _password, user_id, ..] = fields[..]
-            && user_id == uid
-        {
-            return Some(name.to_owned());
-        }
-    }
-    std::env::var("USER").ok()
+    let user = User::from_uid(getuid()).ok()??;
+    Some(user.name)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::{Define, LoadError, LoadedConfig, load};
 
