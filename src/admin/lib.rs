@@ -17,6 +17,7 @@ mod log_start;
 mod owner;
 mod page;
 mod peers;
+mod query;
 mod request_log;
 mod responses;
 mod restore;

@@ -26,6 +26,7 @@ use status::command::FourLetterCommand;
 use status::roles::Mode;
 use tokio::time::timeout;
 
+use crate::query::{has_value, parameter, zxid_parameter};
 use crate::{AdminResponse, AdminState, BYTES, not_responding, query_current_status, query_status};
 
 /// Timeout of a sync, unless a tick is longer. A leader hears from an idle Java follower only twice per tick.
@@ -40,7 +41,7 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
 
 /// Builds the response. An error is the response to send instead.
 async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, AdminResponse> {
-    let Some(after) = zxid_parameter(query, "after=") else {
+    let Some(after) = zxid_parameter(query, "after") else {
         let usage = "the parameter after must be a zxid, as in /log?after=0x5";
         return Err(AdminResponse::text(StatusCode::BAD_REQUEST, usage));
     };
@@ -48,7 +49,7 @@ async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, Admin
     pause_purging_if_asked(admin, query);
 
     let mut synced_at = None;
-    let upto = if parameter(query, "sync=") == Some("true") {
+    let upto = if has_value(query, "sync", "true") {
         synced_at = Some(Now::read().wall.to_i64());
         sync(admin).await?
     } else {
@@ -77,27 +78,16 @@ async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, Admin
     Ok(response)
 }
 
-/// Returns the value of the parameter that begins with `prefix`, which is its name and `=`.
-pub(super) fn parameter<'q>(query: &'q str, prefix: &str) -> Option<&'q str> {
-    query.split('&').find_map(|pair| pair.strip_prefix(prefix))
-}
-
-/// Like [`parameter`], for a zxid.
-pub(super) fn zxid_parameter(query: &str, prefix: &str) -> Option<Zxid> {
-    let digits = parameter(query, prefix)?.strip_prefix("0x")?;
-    u64::from_str_radix(digits, 16).ok().map(Zxid::from_u64)
-}
-
 /// Pauses purging if the query has `purge=pause`.
 pub(super) fn pause_purging_if_asked(admin: &AdminState, query: &str) {
-    if parameter(query, "purge=") == Some("pause") {
+    if has_value(query, "purge", "pause") {
         admin.backups.purge_pause.renew(Now::read().instant);
     }
 }
 
 /// Returns the id under which the log is retained for the caller.
 pub(super) fn backup_id(query: &str) -> u32 {
-    parameter(query, "backup=").and_then(|id| id.parse().ok()).unwrap_or(0)
+    parameter(query, "backup").and_then(|id| id.parse().ok()).unwrap_or(0)
 }
 
 /// Records how far `backup` has read, and returns the transactions in `range` as a log file.

@@ -25,7 +25,8 @@ use tokio::time::timeout;
 use tree::owner::OwnerRules;
 use tree::tree::{Tree, TreeOptions};
 
-use crate::log::{READ_TIMEOUT, backup_id, last_applied, parameter, pause_purging_if_asked, zxid_parameter};
+use crate::log::{READ_TIMEOUT, backup_id, last_applied, pause_purging_if_asked};
+use crate::query::{has_value, parameter, zxid_parameter};
 use crate::{AdminResponse, AdminState, BYTES, not_responding, snapshot};
 
 /// Handles an authorized request.
@@ -49,7 +50,7 @@ async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, Admin
     let found = admin.backups.starts.request(StartQuery { limit, upto }).await;
     let start = found.ok_or_else(not_responding)?.map_err(|reason| failure(&reason))?;
 
-    let response = if parameter(query, "streaming=") == Some("false") {
+    let response = if has_value(query, "streaming", "false") {
         AdminResponse::new(StatusCode::OK, BYTES, "")
     } else {
         let position = BackupPosition {
@@ -66,9 +67,9 @@ async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, Admin
 }
 
 fn parse_limit(query: &str) -> Option<StartLimit> {
-    match parameter(query, "time_ms=") {
+    match parameter(query, "time_ms") {
         Some(time_ms) => time_ms.parse().ok().map(StartLimit::TimeMs),
-        None => zxid_parameter(query, "zxid=").map(StartLimit::Zxid),
+        None => zxid_parameter(query, "zxid").map(StartLimit::Zxid),
     }
 }
 

@@ -32,6 +32,7 @@ use status::command::FourLetterCommand;
 use tokio::time::timeout;
 
 use crate::caller::{self, Caller};
+use crate::query::parameter;
 use crate::viewer::Viewer;
 use crate::{AdminResponse, AdminState, HTML, JSON, QUERY_TIMEOUT, balance, host_name, not_responding, query_status};
 
@@ -122,7 +123,7 @@ async fn run(
         PageRoute::Html => return Ok(AdminResponse::new(StatusCode::OK, HTML, PAGE.html.as_str())),
         PageRoute::Now => {
             let query = request.uri().query().unwrap_or_default();
-            let since = query.strip_prefix("since=").and_then(|number| number.parse().ok());
+            let since = parameter(query, "since").and_then(|number| number.parse().ok());
             admin.record.since(&admin.config, since.unwrap_or(0)).await
         }
         PageRoute::Heaviest => Viewer::new(admin, caller).heaviest().await,

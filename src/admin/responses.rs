@@ -17,6 +17,7 @@ use status::status_report::StatusReport;
 use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
 
 use crate::AdminState;
+use crate::query::parameter;
 
 /// The version of ZooKeeper's digest calculation.
 const DIGEST_VERSION: i32 = 2;
@@ -168,11 +169,11 @@ pub(super) fn trace_mask(admin: &AdminState, _: &str) -> Fields {
 
 /// Sets the trace mask to the parameter `traceMask`, and returns it.
 pub(super) fn set_trace_mask(admin: &AdminState, query: &str) -> Fields {
-    let Some(text) = query.split('&').find_map(|pair| pair.strip_prefix("traceMask=")) else {
+    let Some(text) = parameter(query, "traceMask") else {
         return Err(CommandError::MissingTraceMask);
     };
     let Ok(mask) = text.parse() else {
-        return Err(CommandError::InvalidTraceMask(text.to_owned()));
+        return Err(CommandError::InvalidTraceMask(text.into_owned()));
     };
     admin.shared.set_trace_mask(mask);
     trace_mask(admin, query)

@@ -19,6 +19,7 @@ use status::command::FourLetterCommand;
 use status::roles::Mode;
 use storage::{OsDisk, SnapshotError, SnapshotReader};
 
+use crate::query::has_value;
 use crate::{AdminResponse, AdminState, BYTES, commands, query_current_status};
 
 const COMMAND: &str = "snapshot";
@@ -65,9 +66,7 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
 
     let zxid = format!("0x{:x}", download.reader.seq());
     let len = download.len.to_string();
-    let omits_file = query
-        .split('&')
-        .any(|pair| pair.eq_ignore_ascii_case("streaming=false"));
+    let omits_file = has_value(query, "streaming", "false");
     let response = if omits_file {
         commands::success(COMMAND, json!({}))
     } else {
