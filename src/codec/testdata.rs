@@ -7,12 +7,8 @@ use proto::jute::Reader;
 
 use crate::java_file::{ENTRY_END, ENTRY_HEAD_LEN, HEADER_LEN};
 
-fn bytes(hex: &str) -> Vec<u8> {
-    let digits = hex.trim().as_bytes();
-    digits
-        .chunks(2)
-        .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
-        .collect()
+fn bytes(digits: &str) -> Vec<u8> {
+    hex::decode(digits.trim()).unwrap()
 }
 
 /// Loads quorum packets by name from the test data of `proto`.

@@ -87,17 +87,10 @@ impl NameId {
 
 /// Formats 128 random bits as a version 4 UUID.
 pub fn uuid([high, low]: [u64; 2]) -> String {
-    // Set the version to 4, and the variant to that of RFC 4122.
-    let high = (high & !0xf000) | 0x4000;
-    let low = (low & !(0b11 << 62)) | (0b10 << 62);
-    format!(
-        "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-        high >> 32,
-        (high >> 16) & 0xffff,
-        high & 0xffff,
-        low >> 48,
-        low & 0xffff_ffff_ffff
-    )
+    let bits = (u128::from(high) << 64) | u128::from(low);
+    uuid::Builder::from_random_bytes(bits.to_be_bytes())
+        .into_uuid()
+        .to_string()
 }
 
 /// Returns a new UUID from the client's seeded generator.

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use md5::{Digest as _, Md5};
+use subtle::ConstantTimeEq as _;
 
 /// The realm and URI of the service that a client authenticates to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -177,11 +178,11 @@ impl ProofInputs<'_> {
         if let Some(authzid) = self.authzid {
             a1.extend(format!(":{authzid}").bytes());
         }
-        let a1 = hex(&hash(&a1));
+        let a1 = hex::encode(hash(&a1));
 
         let proof = |a2: String| {
-            let a2 = hex(&hash(a2.as_bytes()));
-            hex(&hash(
+            let a2 = hex::encode(hash(a2.as_bytes()));
+            hex::encode(hash(
                 format!("{a1}:{nonce}:{NONCE_COUNT}:{cnonce}:{QOP}:{a2}").as_bytes(),
             ))
         };
@@ -196,20 +197,9 @@ fn hash(bytes: &[u8]) -> [u8; 16] {
     Md5::digest(bytes).into()
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Compares in constant time, so that timing reveals nothing about the digest.
 fn constant_time_eq(left: &str, right: &str) -> bool {
-    if left.len() != right.len() {
-        return false;
-    }
-    let mut difference = 0;
-    for (left, right) in left.bytes().zip(right.bytes()) {
-        difference |= left ^ right;
-    }
-    difference == 0
+    left.as_bytes().ct_eq(right.as_bytes()).into()
 }
 
 /// Encodes `text` as Latin-1 if it can, as the RFC requires for compatibility with old password files, or else as

@@ -5,7 +5,6 @@
 //! example, every string is read as UTF-8, regardless of its declared type.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
@@ -197,12 +196,8 @@ fn format_attribute(attribute: &AttributeTypeAndValue<'_>, strings: &[u32], form
     if value.header.is_constructed() {
         tag |= der::CONSTRUCTED;
     }
-    let mut text = format!("{}=#", name.unwrap_or(&oid));
-    for byte in der::element(tag, &[value.data]) {
-        // Writing into a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    let digits = hex::encode(der::element(tag, &[value.data]));
+    format!("{}=#{digits}", name.unwrap_or(&oid))
 }
 
 /// Escapes the special characters of RFC 2253, and blanks at both ends.
@@ -294,10 +289,7 @@ mod tests {
     fn names_are_those_of_java() {
         for line in include_str!("testdata/names.tsv").lines() {
             let (hex, expected) = line.split_once('\t').unwrap();
-            let der: Vec<u8> = (0..hex.len())
-                .step_by(2)
-                .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-                .collect();
+            let der = hex::decode(hex).unwrap();
             let (_, name) = X509Name::from_der(&der).unwrap();
             assert_eq!(text(&name), expected, "{hex}");
         }

@@ -10,12 +10,8 @@ macro_rules! captured {
     };
 }
 
-fn bytes(hex: &str) -> Vec<u8> {
-    let digits = hex.trim().as_bytes();
-    digits
-        .chunks(2)
-        .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
-        .collect()
+fn bytes(digits: &str) -> Vec<u8> {
+    hex::decode(digits.trim()).unwrap()
 }
 
 fn address(host: &str, port: u16) -> ElectionAddress {

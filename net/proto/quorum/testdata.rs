@@ -3,12 +3,8 @@
 //! The `q..` packets were exchanged between a ZooKeeper leader and a learner. The `j..` packets were sent by a
 //! ZooKeeper learner.
 
-fn bytes(hex: &str) -> Vec<u8> {
-    let digits = hex.trim().as_bytes();
-    digits
-        .chunks(2)
-        .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
-        .collect()
+fn bytes(digits: &str) -> Vec<u8> {
+    hex::decode(digits.trim()).unwrap()
 }
 
 macro_rules! captured {

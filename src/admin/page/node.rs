@@ -173,8 +173,7 @@ pub(super) fn data(start: &[u8], stored_len: usize) -> Value {
         Some(text) => json!({ "text": text, "length": text.len() }),
         None => {
             let bytes = &bytes[..bytes.len().min(BINARY_LEN_MAX)];
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            json!({ "hex": hex, "length": bytes.len() })
+            json!({ "hex": hex::encode(bytes), "length": bytes.len() })
         }
     }
 }

@@ -381,20 +381,12 @@ fn command_line() -> String {
         } else if word.starts_with("--auth=") {
             words.push(format!("--auth={REDACTED}"));
         } else {
-            words.push(shell_quoted(&word));
+            let quoted = shlex::try_quote(&word).expect("an argument has no zero byte");
+            words.push(quoted.into_owned());
         }
         follows_auth = word == "--auth";
     }
     words.join(" ")
-}
-
-fn shell_quoted(word: &str) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_=,.:/%+@".contains(character);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 /// Shows progress: a status line that is updated in place on a terminal, and one line per phase otherwise.

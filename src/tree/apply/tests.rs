@@ -197,8 +197,7 @@ impl<'a> Jute<'a> {
 
 fn unhex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let pair = |pair: &[u8]| u8::from_str_radix(core::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(pair).collect()
+    hex::decode(digits).unwrap()
 }
 
 /// Returns the transactions of a log file written by ZooKeeper.

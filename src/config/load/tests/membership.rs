@@ -155,12 +155,7 @@ fn the_text_of_the_list_is_zookeepers() {
         .collect();
     let ensemble = membership(&member(&format!("initLimit=10\nsyncLimit=5\n{captured}"), "4"));
     let hex = include_str!("../../../../net/proto/testdata/q06_NEWLEADER.hex");
-    let data: Vec<u8> = hex
-        .trim()
-        .as_bytes()
-        .chunks(2)
-        .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
-        .collect();
+    let data = hex::decode(hex.trim()).unwrap();
     // The type, the zxid and the length precede the list, and the length of the authentication data follows it.
     let list = &data[16..data.len() - 4];
 
