@@ -10,13 +10,14 @@
 //! intact. The one exception is pruning on a full disk, which has to delete first.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 use std::{fs, str};
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
+use user_file::durable;
 
 use crate::private;
 
@@ -102,11 +103,8 @@ impl Manifest {
         }
 
         let next = dir.join(format!("{FILE}.next"));
-        let mut file = private::create_file(&next)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(next, dir.join(FILE))?;
-        private::sync_dir(dir)
+        let file = private::create_file(&next)?;
+        durable::replace(&dir.join(FILE), &next, file, text.as_bytes())
     }
 
     fn encode(&self) -> String {

@@ -39,8 +39,3 @@ pub fn restrict(path: &Path) {
         );
     }
 }
-
-/// Syncs a directory, which makes its entries durable.
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
-}

@@ -6,10 +6,11 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use user_file::durable::sync_dir;
+
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 use crate::damage::invalid;
 use crate::manifest::Manifest;
-use crate::private::sync_dir;
 use crate::repair::check_last_state;
 use crate::timeline::clear_receiving;
 

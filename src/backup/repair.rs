@@ -12,6 +12,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use codec::java_dir::VERSION_DIR;
+use user_file::durable;
 
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 use crate::damage::{DamagedFile, invalid};
@@ -223,8 +224,7 @@ fn truncate_log_at(
     }
     let moved = set_aside(root, listing, DamagedFile::new(&path, &damage.problem))?;
     if intact_len > 0 {
-        fs::rename(copy, &path)?;
-        private::sync_dir(&listing.dir.join(VERSION_DIR))?;
+        durable::rename(&copy, &path)?;
     }
     Ok(DamagedFile {
         path: damage.path,
@@ -331,11 +331,8 @@ pub fn move_aside(root: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     }
     let target = path_in_damaged_dir(root, path)?;
     fs::rename(path, &target)?;
-    for changed in [&target, path] {
-        if let Some(dir) = changed.parent() {
-            private::sync_dir(dir)?;
-        }
-    }
+    durable::sync_parent(&target)?;
+    durable::sync_parent(path)?;
     Ok(Some(target))
 }
 
@@ -344,7 +341,7 @@ pub fn move_aside(root: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
 fn path_in_damaged_dir(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let dir = root.join(DAMAGED);
     private::create_dir(&dir)?;
-    private::sync_dir(root)?;
+    durable::sync_dir(root)?;
 
     let relative = path.strip_prefix(root).unwrap_or(path);
     let name = relative.to_string_lossy().replace(&format!("/{VERSION_DIR}/"), "-");
@@ -406,5 +403,5 @@ pub fn mark_recorded(listing: &TimelineFiles) -> io::Result<()> {
         private::restrict(path);
     }
     private::create_file(&marker)?;
-    private::sync_dir(&listing.dir)
+    durable::sync_dir(&listing.dir)
 }

@@ -11,6 +11,7 @@ use codec::java_dir::VERSION_DIR;
 use ids::Zxid;
 use jiff::{Timestamp, ToSpan as _};
 use storage::{DirLock, LockError};
+use user_file::durable;
 
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 pub use crate::catalog::{TimelineDir, is_timeline, timelines};
@@ -70,8 +71,7 @@ impl BackupStore {
             begun = Timestamp::from_millisecond(newest).unwrap_or(begun) + 1.second();
         }
         let dir = self.dir.join(begun.strftime(TIMELINE_NAME).to_string());
-        fs::rename(received, &dir)?;
-        private::sync_dir(&self.dir)?;
+        durable::rename(received, &dir)?;
         Ok(dir)
     }
 

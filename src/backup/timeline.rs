@@ -14,9 +14,10 @@ use codec::java_dir::{LOG, SNAPSHOT, VERSION_DIR, files, open};
 use codec::java_file::{FileError, HEADER_LEN, LogFile, read_snapshot};
 use codec::txn;
 use ids::Zxid;
+use user_file::durable::sync_dir;
 
 use crate::manifest::LogRecord;
-use crate::private::{self, sync_dir};
+use crate::private;
 use crate::torn_write::{ENTRY_OVERHEAD, ExpectedLen, is_torn_write};
 
 /// The temporary name of a file or timeline until it is complete.

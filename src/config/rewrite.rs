@@ -8,12 +8,12 @@
 //! preserved. No file is more open than the one that it replaces or copies.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use user_file::properties;
+use user_file::{durable, properties};
 
 use crate::access::create_like;
 use crate::members::FAMILIES;
@@ -140,16 +140,8 @@ fn replace(path: &Path, bytes: &[u8], source: &Path) -> io::Result<()> {
     if new.exists() {
         fs::remove_file(&new)?;
     }
-    let mut file = create_like(&new, source)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-
-    let dir = match path.parent() {
-        Some(dir) if !dir.as_os_str().is_empty() => dir,
-        _ => Path::new("."),
-    };
-    File::open(dir)?.sync_all()
+    let file = create_like(&new, source)?;
+    durable::replace(path, &new, file, bytes)
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
-//! Reads the files that users save, such as settings, passwords and certificates.
+//! Reads the files that users save, such as settings, passwords and certificates. [`durable`] replaces files.
 //!
 //! Invariant: every read has a size limit, so an endless file such as `/dev/zero` is an error. Text is UTF-8, unless
 //! a byte order mark declares UTF-16. No encoding is guessed.
 //!
 //! Errors name neither the path, which the caller adds, nor the contents, which may be secret.
 
+pub mod durable;
 pub mod properties;
 
 use std::borrow::Cow;

@@ -24,6 +24,7 @@ use ids::{Sid, Zxid};
 use process::error::RunError;
 use storage::{OsDisk, SnapshotError, Snapshots};
 use tree::tree::{Tree, TreeOptions};
+use user_file::durable::sync_dir;
 use zab::outbox::Epochs;
 
 use super::owner::as_caller;
@@ -206,8 +207,8 @@ fn write_member_files(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<(
         write_synced(&version_dir.join(CURRENT_EPOCH), &epochs.current.to_u32().to_string())?;
         write_synced(&dir.join("myid"), &format!("{}\n", my_id.to_u64()))?;
     }
-    File::open(version_dir)?.sync_all()?;
-    File::open(dir)?.sync_all()
+    sync_dir(&version_dir)?;
+    sync_dir(dir)
 }
 
 /// Writes the snapshot and the marker to `dir`, and returns the path of the snapshot.
@@ -233,7 +234,7 @@ fn write_snapshot(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     }
     fs::rename(&unfinished, &path)?;
     write_marker(dir)?;
-    File::open(dir)?.sync_all()?;
+    sync_dir(dir)?;
     Ok(path)
 }
 

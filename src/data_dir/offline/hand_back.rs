@@ -9,12 +9,13 @@ use std::{fs, io, thread};
 
 use codec::java_dir::{self, LOG, SNAPSHOT};
 use ids::Zxid;
+use user_file::durable::sync_dir;
 
 use super::export::{MARKER, zookeeper_files};
 use super::running::wait_until_closed;
 use crate::recovery::advice::unused_sibling;
 use crate::recovery::data_paths::is_same_dir;
-use crate::recovery::zookeeper_files::{ZooKeeperFiles, sync_dir};
+use crate::recovery::zookeeper_files::ZooKeeperFiles;
 
 /// How long a ZooKeeper that is starting gets to read its stale snapshot.
 const READ_WAIT_MAX: Duration = Duration::from_secs(60);

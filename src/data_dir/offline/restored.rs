@@ -15,6 +15,7 @@ use config::Config;
 use process::error::{RunError, directory_error};
 use storage::lock::LOCK_NAME;
 use tree::tree::TreeOptions;
+use user_file::durable;
 
 use super::epoch_clock;
 use super::import::prepare;
@@ -89,7 +90,7 @@ pub(super) fn keep_replaced(paths: &DataPaths) -> Result<(), RunError> {
     for base in [&paths.base, &paths.log_base] {
         let old = replaced_dir(base);
         if old.exists() {
-            rename_durably(&old, &unused_sibling(&old))
+            durable::rename(&old, &unused_sibling(&old))
                 .map_err(|error| directory_error(format!("rename {}", old.display()), error))?;
         }
     }
@@ -101,7 +102,7 @@ fn move_into_place(restored_dir: &Path, paths: &DataPaths) -> io::Result<()> {
     for base in paths.bases().into_iter().rev() {
         put_aside(base)?;
     }
-    rename_durably(restored_dir, &paths.base)
+    durable::rename(restored_dir, &paths.base)
 }
 
 /// Renames `base` to `<base>.replaced`, or removes it if it contains only a lock file. This is safe to repeat after a
@@ -118,7 +119,7 @@ fn put_aside(base: &Path) -> io::Result<()> {
 /// Renames the directory `from` to its sibling `to`, and removes any directory that had that name.
 fn replace_durably(from: &Path, to: &Path) -> io::Result<()> {
     remove_dir_if_exists(to)?;
-    rename_durably(from, to)
+    durable::rename(from, to)
 }
 
 fn remove_dir_if_exists(dir: &Path) -> io::Result<()> {
@@ -126,11 +127,4 @@ fn remove_dir_if_exists(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
-}
-
-/// Renames `from` to its sibling `to`, and syncs their parent.
-fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    let parent = to.parent().expect("it is below the data directory");
-    fs::File::open(parent)?.sync_all()
 }

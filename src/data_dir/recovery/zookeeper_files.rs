@@ -14,13 +14,14 @@ mod record;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use codec::java_dir::{self, ACCEPTED_EPOCH, CURRENT_EPOCH, LOG, VERSION_DIR};
 use config::Config;
 use ids::Zxid;
 use storage::{OsDisk, snapshot};
+use user_file::durable;
 
 use super::data_paths::DataPaths;
 use super::identity::Identity;
@@ -259,28 +260,16 @@ fn if_readable<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Makes the names in a directory durable.
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
-}
-
 /// Creates or replaces a file atomically. ZooKeeper would delete an empty guard.
 fn write_durably(path: &Path, text: &str) -> io::Result<()> {
     let unfinished = path.with_file_name("ringkeeper.tmp");
-    let mut file = File::create(&unfinished)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&unfinished, path)?;
-    sync_parent(path)
+    let file = File::create(&unfinished)?;
+    durable::replace(path, &unfinished, file, text.as_bytes())
 }
 
 fn remove_durably(path: &Path) -> io::Result<()> {
     match if_exists(fs::remove_file(path))? {
-        Some(()) => sync_parent(path),
+        Some(()) => durable::sync_parent(path),
         None => Ok(()),
     }
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    sync_dir(path.parent().expect("it is below a data directory"))
 }
