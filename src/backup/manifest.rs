@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::{fs, str};
+use std::str;
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;

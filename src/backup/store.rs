@@ -3,9 +3,9 @@
 //! Invariant: a timeline gets its final name only when its first snapshot is complete. Only one process writes at a
 //! time.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use std::{fs, io};
 
 use codec::java_dir::VERSION_DIR;
 use ids::Zxid;
@@ -206,6 +206,8 @@ impl BackupStore {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -15,7 +15,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
 pub use crate::event_loop::simulated::{MainFuture, SimulatedExecutor};
-use crate::resolver::LookupError;
+use crate::lookup_error::LookupError;
 
 /// A simulated machine.
 pub trait Environment {

@@ -21,6 +21,7 @@ pub mod file;
 mod glommio_driver;
 pub mod held_lock;
 mod keep_awake;
+mod lookup_error;
 pub mod mutex;
 pub mod notify;
 pub mod polling;

@@ -6,20 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 use dns_lookup::{AddrInfoHints, LookupErrorKind};
 
 use crate::environment;
+pub use crate::lookup_error::LookupError;
 
 /// `dns_lookup` writes this before the resolver's own message.
 const MESSAGE_PREFIX: &str = "failed to lookup address information: ";
-
-/// Why a lookup has failed.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum LookupError {
-    /// The resolver has reported that the name does not exist.
-    #[error("no such host name: {0}")]
-    NoSuchHost(String),
-    /// The resolver has not answered.
-    #[error("cannot resolve the host name: {0}")]
-    Unavailable(String),
-}
 
 /// Looks up the addresses of a host, with port 0.
 ///

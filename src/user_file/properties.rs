@@ -29,7 +29,7 @@ pub struct Property {
 }
 
 /// A property that cannot be parsed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}")]
 pub struct ParseError {
     /// The number of the line on which the property begins, starting at 1.
@@ -179,13 +179,15 @@ fn split(logical: &str, line: u32) -> Result<Property, ParseError> {
         .strip_prefix(['=', ':'])
         .unwrap_or(rest)
         .trim_start_matches(is_space);
-    let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
-        return Err(ParseError {
-            line,
-            kind: ParseErrorKind::Escape,
-        });
+    let malformed = ParseError {
+        line,
+        kind: ParseErrorKind::Escape,
     };
-    Ok(Property { key, value, line })
+    Ok(Property {
+        key: unescape(key).ok_or(malformed)?,
+        value: unescape(value).ok_or(malformed)?,
+        line,
+    })
 }
 
 /// Returns the position of the first unescaped separator, or the length of the line if it has none.
