@@ -310,7 +310,7 @@ impl<T: Clone> Remembered<T> {
 }
 
 /// Parses an IP address, with or without brackets.
-fn literal(host: &str) -> Option<IpAddr> {
+pub fn literal(host: &str) -> Option<IpAddr> {
     unbracketed(host).parse().ok()
 }
 

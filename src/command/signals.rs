@@ -1,11 +1,12 @@
 //! Termination signals as an async stream.
 
+use std::io;
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
-use std::{fs, io};
 
 use futures_channel::mpsc;
+use process::signals::is_ignored;
 use runtime::task_limit::explain_thread;
 use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -42,17 +43,10 @@ pub fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
 /// Returns the signals to catch. One that nohup(1) or a shell has set to be ignored stays ignored, also for child
 /// processes. Without /proc, all signals are taken as ignored, which leaves their handling unchanged.
 pub(crate) fn unless_ignored<'s>(signals: impl IntoIterator<Item = &'s i32>) -> Vec<i32> {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = mask
-        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .unwrap_or(u64::MAX);
-    // Bit 0 of the mask stands for signal 1.
-    let is_ignored = |signal: i32| ignored & (1 << (signal - 1)) != 0;
     signals
         .into_iter()
         .copied()
-        .filter(|signal| NEVER_IGNORED.contains(signal) || !is_ignored(*signal))
+        .filter(|signal| NEVER_IGNORED.contains(signal) || is_ignored(*signal) == Some(false))
         .collect()
 }
 

@@ -178,6 +178,12 @@ impl Millis {
     pub const fn plus(self, ms: i64) -> Millis {
         Millis(self.0.saturating_add(ms))
     }
+
+    /// Returns the milliseconds from `earlier` to this time. The result is negative if `earlier` is later.
+    #[inline]
+    pub const fn ms_since(self, earlier: Millis) -> i64 {
+        self.0 - earlier.0
+    }
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ use crate::reload::Reloader;
 const SIGNAL_EXIT_BASE: i32 = 128;
 
 /// Whether the process inherited SIGHUP as ignored. It is read before the first handler replaces that.
-static IS_UNDER_NOHUP: LazyLock<bool> = LazyLock::new(|| is_ignored(SIGHUP));
+static IS_UNDER_NOHUP: LazyLock<bool> = LazyLock::new(|| is_ignored(SIGHUP).unwrap_or(false));
 
 /// Whether no [`Stop`] handles the signals yet.
 static IS_STARTING: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
@@ -183,15 +183,14 @@ impl Stop {
     }
 }
 
-/// Whether the process inherited `signal` as ignored, as under nohup.
-fn is_ignored(signal: i32) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let Some(hex) = status.lines().find_map(|line| line.strip_prefix("SigIgn:")) else {
-        return false;
-    };
-    let mask = u64::from_str_radix(hex.trim(), 16).unwrap_or(0);
+/// Returns whether the process ignores `signal`, as it does SIGHUP under nohup. Returns `None` without /proc.
+pub fn is_ignored(signal: i32) -> Option<bool> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let digits = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    let mask = u64::from_str_radix(digits.trim(), 16).ok()?;
+    // Bit 0 of the mask stands for signal 1.
     let bit = 1 << (signal - 1);
-    mask & bit != 0
+    Some(mask & bit != 0)
 }
 
 #[cfg(test)]

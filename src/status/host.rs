@@ -17,12 +17,12 @@ fn proc_text(path: &str) -> Option<String> {
 
 /// Returns the host's name, as the kernel knows it.
 pub fn host_name() -> String {
-    proc_text("/proc/sys/kernel/hostname").unwrap_or_else(|| NOT_AVAILABLE.to_owned())
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// Returns the kernel's release, as `uname -r` prints it.
 pub fn kernel_release() -> String {
-    proc_text("/proc/sys/kernel/osrelease").unwrap_or_else(|| NOT_AVAILABLE.to_owned())
+    rustix::system::uname().release().to_string_lossy().into_owned()
 }
 
 /// Returns the architecture under the name that Java gives it.

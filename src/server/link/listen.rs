@@ -20,12 +20,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
+use net::dns;
 use net::listener::{Accepted, ListenAddress, ListenOptions, Listener};
 use process::port;
 use process::signals::{Stop, StopReason};
@@ -231,7 +232,7 @@ async fn bind_when_moved(
     bound: &[SocketAddr],
 ) -> Listener {
     // An IP address or the wildcard never moves.
-    let is_name = |host: &&str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_err();
+    let is_name = |host: &&str| dns::literal(host).is_none();
     let Some(host) = endpoint.host.as_deref().filter(is_name) else {
         return future::pending().await;
     };

@@ -53,7 +53,7 @@ pub struct Stall {
 impl Stall {
     /// Whether the budget allows a heartbeat at `now`.
     pub fn has_budget(&self, now: Millis, timing: &HeartbeatTiming) -> bool {
-        self.used_ms + elapsed_ms(self.began_at, now) < timing.until_ms
+        self.used_ms + now.ms_since(self.began_at) < timing.until_ms
     }
 }
 
@@ -68,10 +68,10 @@ impl StallSeries {
     /// Returns the stall that follows the tick at `ticked_at`.
     pub fn begin(&self, ticked_at: Millis, timing: &HeartbeatTiming) -> Stall {
         match self.last {
-            Some((last, ended_at)) if elapsed_ms(ended_at, ticked_at) < timing.suspect_ms => Stall {
+            Some((last, ended_at)) if ticked_at.ms_since(ended_at) < timing.suspect_ms => Stall {
                 id: last.id,
                 began_at: ticked_at,
-                used_ms: last.used_ms + elapsed_ms(last.began_at, ended_at),
+                used_ms: last.used_ms + ended_at.ms_since(last.began_at),
             },
             _ => Stall {
                 id: ticked_at,
@@ -83,7 +83,7 @@ impl StallSeries {
 
     /// Records the tick that ends `stall`. A short stall uses no budget, because it needed no heartbeats.
     pub fn end(&mut self, stall: Stall, ticked_at: Millis, timing: &HeartbeatTiming) {
-        if elapsed_ms(stall.began_at, ticked_at) > timing.suspect_ms {
+        if ticked_at.ms_since(stall.began_at) > timing.suspect_ms {
             self.last = Some((stall, ticked_at));
         }
     }
@@ -124,15 +124,11 @@ impl StallFilter {
             Stalled::Partner => &mut self.partner_stall,
             Stalled::OwnLink => &mut self.own_link_stall,
         };
-        if elapsed_ms(self.received_at, now) <= timing.suspect_ms + timing.after_ms {
+        if now.ms_since(self.received_at) <= timing.suspect_ms + timing.after_ms {
             *accepted = Some(id);
         }
         *accepted == Some(id)
     }
-}
-
-fn elapsed_ms(then: Millis, now: Millis) -> i64 {
-    now.to_i64() - then.to_i64()
 }
 
 #[cfg(test)]

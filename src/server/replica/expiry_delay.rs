@@ -50,11 +50,11 @@ impl ExpiryDelay {
     pub fn take_stall(&mut self, lag_max_ms: i64, now: Millis) -> Option<Stall> {
         let reports = self.frontends.iter().chain([&self.link]).flatten().copied();
         let newest = reports.clone().max()?;
-        let oldest = reports.filter(|at| elapsed_ms(*at, newest) <= lag_max_ms).min()?;
+        let oldest = reports.filter(|at| newest.ms_since(*at) <= lag_max_ms).min()?;
 
         let before = self.heard_upto.unwrap_or(oldest);
         self.heard_upto = Some(oldest.max(before));
-        let gap_ms = elapsed_ms(before, oldest);
+        let gap_ms = oldest.ms_since(before);
         (gap_ms > GAP_MAX_MS).then_some(Stall {
             // Only the delay is lost. Otherwise time would stand still on a busy host, where every report is late.
             length_ms: gap_ms - INTERVAL_MS,
@@ -66,14 +66,10 @@ impl ExpiryDelay {
     /// Returns the time up to which sessions may be expired. That is `now`, or the start of a stall that has not ended.
     pub fn horizon(&self, now: Millis) -> Millis {
         match self.heard_upto {
-            Some(heard_upto) if elapsed_ms(heard_upto, now) > GAP_MAX_MS => heard_upto,
+            Some(heard_upto) if now.ms_since(heard_upto) > GAP_MAX_MS => heard_upto,
             _ => now,
         }
     }
-}
-
-fn elapsed_ms(then: Millis, now: Millis) -> i64 {
-    now.to_i64() - then.to_i64()
 }
 
 #[cfg(test)]

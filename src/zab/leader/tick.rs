@@ -43,7 +43,7 @@ impl Leader {
             .filter_map(|handler| handler.lost_at(&self.limits))
             .filter(|at| *at > now);
         let next_timer = pings.chain(follower_timeouts).min();
-        next_timer.map_or(i64::MAX, |at| elapsed_ms(now, at))
+        next_timer.map_or(i64::MAX, |at| at.ms_since(now))
     }
 
     /// Handles timers: the deadline of a phase, pings, and the checks of the learners, the disk and the quorum.
@@ -209,7 +209,7 @@ impl Leader {
     fn check_quorum(&mut self, now: Millis) {
         let is_in_sync = |handler: &LearnerHandler| {
             let limit_ms = self.silence_limit_ms(handler);
-            handler.has_acked_new_leader && elapsed_ms(handler.heard, now) <= limit_ms
+            handler.has_acked_new_leader && now.ms_since(handler.heard) <= limit_ms
         };
         if !self.has_quorum(is_in_sync) {
             self.resigned = Some("too few followers are in sync for a quorum");
@@ -222,7 +222,7 @@ impl Leader {
     /// The check is skipped early in a term, when learners are still connecting and the previous leader may disconnect
     /// again.
     pub(super) fn check_connected_quorum(&mut self, now: Millis) {
-        let is_settled = self.phase == Phase::Active && elapsed_ms(self.active_since, now) > self.limits.suspect_ms;
+        let is_settled = self.phase == Phase::Active && now.ms_since(self.active_since) > self.limits.suspect_ms;
         if is_settled && self.handing_over.is_none() && !self.has_quorum(|_| true) {
             self.resigned = Some("too few followers are connected for a quorum");
         }
@@ -253,7 +253,7 @@ impl Leader {
 
     /// Resigns if the local disk has had entries to sync for `syncLimit`, without completing a sync.
     fn check_disk(&mut self, history: &History, now: Millis) {
-        if history.durable() < history.last() && elapsed_ms(self.disk_progress_at, now) > self.limits.sync_ms {
+        if history.durable() < history.last() && now.ms_since(self.disk_progress_at) > self.limits.sync_ms {
             Probe::LeaderDiskStalls.reach();
             self.resigned = Some("the local disk did not sync within syncLimit");
         }
@@ -263,7 +263,7 @@ impl Leader {
 impl LearnerHandler {
     /// Returns why the learner must be disconnected, if one of its timeouts has expired.
     fn expired_timeout(&self, limits: &ZabLimits, now: Millis) -> Option<CloseReason> {
-        let silence_ms = elapsed_ms(self.heard.max(self.waited_at), now);
+        let silence_ms = now.ms_since(self.heard.max(self.waited_at));
         let silence_limit_ms = if self.has_acked_new_leader {
             limits.sync_ms
         } else {
@@ -274,12 +274,12 @@ impl LearnerHandler {
         }
 
         let owes_ack = self.is_serving && !self.is_observer && self.acked < self.sent;
-        let stalled_ms = elapsed_ms(self.progress_at, now);
+        let stalled_ms = now.ms_since(self.progress_at);
         if owes_ack && stalled_ms > limits.sync_ms {
             return Some(CloseReason::Stuck { for_ms: stalled_ms });
         }
 
-        let round_wait_ms = elapsed_ms(self.round_waiting_since?, now);
+        let round_wait_ms = now.ms_since(self.round_waiting_since?);
         if round_wait_ms > limits.sync_ms {
             return Some(CloseReason::Stuck { for_ms: round_wait_ms });
         }
@@ -312,7 +312,7 @@ impl LearnerHandler {
     fn owes_reply(&self, limits: &ZabLimits, now: Millis) -> bool {
         let owes_promise = self.stage == HandlerStage::Promising;
         let owes_ack = self.has_sent_new_leader && !self.has_acked_new_leader;
-        self.is_ringkeeper && (owes_promise || owes_ack) && elapsed_ms(self.heard, now) > limits.suspect_ms
+        self.is_ringkeeper && (owes_promise || owes_ack) && now.ms_since(self.heard) > limits.suspect_ms
     }
 
     fn ping_interval_ms(&self, limits: &ZabLimits) -> i64 {
@@ -342,9 +342,4 @@ impl LearnerHandler {
         let remaining_ms = timeout_ms - self.ping_interval_ms(limits);
         Some(first_unanswered_at.plus(remaining_ms))
     }
-}
-
-/// Returns the time from `then` to `now`, in ms.
-fn elapsed_ms(then: Millis, now: Millis) -> i64 {
-    now.to_i64() - then.to_i64()
 }

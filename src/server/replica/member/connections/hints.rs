@@ -124,7 +124,7 @@ impl AddressHints {
 
 /// Returns whether `host` is an IP address, with or without brackets, instead of a name.
 fn is_ip_address(host: &str) -> bool {
-    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    net::dns::literal(host).is_some()
 }
 
 #[cfg(test)]
