@@ -290,7 +290,6 @@ fn user_name() -> Option<String> {
 mod tests {
     use std::fs;
 
-    use super::*;
     use crate::{Define, LoadError, LoadedConfig, load};
 
     const SECTION: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
