@@ -36,7 +36,6 @@ use crate::retry::RetryPolicy;
 use crate::servers::Servers;
 use crate::transport::Tls;
 pub use attempts::Attempts;
-pub use backoff::Backoff;
 pub(crate) use driver::Tasks;
 pub use events::Events;
 use session::{Answer, Shared};

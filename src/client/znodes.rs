@@ -75,11 +75,6 @@ pub enum MultiError {
     SessionLost,
 }
 
-/// Builds a create operation for a multi, with the open ACL. [`Client::create_op`] uses the client's ACL.
-pub fn create(path: impl Into<String>, data: &[u8], mode: CreateMode) -> MultiOp<'_> {
-    MultiOp::Create(create_request(path.into(), data, mode, vec![Acl::open()]))
-}
-
 fn create_request<'a>(path: String, data: &'a [u8], mode: CreateMode, acl: Vec<Acl<'a>>) -> CreateRequest<'a> {
     CreateRequest {
         path: Some(path.into()),
