@@ -28,7 +28,7 @@ use client::znodes::{CreateMode, delete};
 use ids::Millis;
 use tree::code::Code;
 
-use crate::acl::creator_below;
+use crate::acl::{creator_below, creator_of_root};
 use crate::ephemerals::{Cleanup, Ephemerals, random_uuid};
 use crate::paths::{child, validate};
 use crate::reads::{NO_WATCH, SET_WATCH};
@@ -43,7 +43,8 @@ const READY: &str = "ready";
 /// If the server rejects a request.
 pub async fn close(client: &Client, path: &str) -> Result<(), ClientError> {
     validate(path)?;
-    client.ensure(path, CreateMode::Persistent).await?;
+    let creator = creator_of_root(client, path).await?;
+    creator.ensure(path, CreateMode::Persistent).await?;
     client.note_created(path);
     Ok(())
 }

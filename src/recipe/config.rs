@@ -13,7 +13,7 @@ use client::znodes::{CreateMode, MultiError, Znode, parent};
 use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
 use tree::code::Code;
 
-use crate::acl::inherit;
+use crate::acl::{creator_of_root, inherit, protector_of};
 use crate::cache::{ROUNDS_MAX, Snapshot};
 use crate::paths::{child, or_root, validate, without_outer_slashes};
 use crate::reads::NO_WATCH;
@@ -160,17 +160,19 @@ pub async fn write(
         if client.exists(root, NO_WATCH).await?.is_none() {
             let create_root = client.create_op(root.to_owned(), &[], CreateMode::Persistent);
             plan.ops.insert(0, create_root);
+            plan.choose_acls(client).await?;
         } else if plan.ops.iter().any(|op| matches!(op, MultiOp::Create(_))) {
             let Some(creator) = inherit(client, root).await? else {
                 continue;
             };
-            plan.use_acl_of(&creator);
+            plan.choose_acls(&creator).await?;
         }
 
         match client.multi(plan.ops).await {
             Ok(_) => return Ok(()),
             Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                client.ensure(parent(root), CreateMode::Persistent).await?;
+                let creator = creator_of_root(client, root).await?;
+                creator.ensure(parent(root), CreateMode::Persistent).await?;
             }
             // Another client was first, so plan the write again.
             Err(MultiError::Refused { code, .. }) if CONFLICTS.map(Code::to_i32).contains(&code) => {}
@@ -217,13 +219,25 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Gives the new znodes the ACL with which `creator` creates znodes.
-    fn use_acl_of(&mut self, creator: &Client) {
+    /// Gives each new znode the ACL of its nearest ancestor if that protects it, and otherwise that of `fallback`.
+    async fn choose_acls(&mut self, fallback: &Client) -> Result<(), ClientError> {
+        // The ACL for the new children of each path. Parents are created before their children.
+        let mut acls = BTreeMap::new();
         for op in &mut self.ops {
-            if let MultiOp::Create(request) = op {
-                request.acl = Some(creator.default_acl());
+            let MultiOp::Create(request) = op else {
+                continue;
+            };
+            let path = request.path.as_deref().unwrap_or_default();
+            let above = parent(path);
+            if !acls.contains_key(above) {
+                let protector = protector_of(self.client, path).await?;
+                acls.insert(above.to_owned(), protector.as_ref().unwrap_or(fallback).default_acl());
             }
+            let acl = acls[above].clone();
+            acls.insert(path.to_owned(), acl.clone());
+            request.acl = Some(acl);
         }
+        Ok(())
     }
 
     /// Creates the missing znodes between the root and `path`.

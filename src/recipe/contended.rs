@@ -8,6 +8,8 @@ use client::handle::Attempts;
 use client::znodes::parent;
 use client::{Client, ClientError, Code, CreateMode};
 
+use crate::acl::creator_of_root;
+
 /// Tries to create a persistent znode. If its parent is missing, creates that instead.
 pub(crate) async fn try_create(
     client: &Client,
@@ -16,6 +18,7 @@ pub(crate) async fn try_create(
     attempts: &mut Attempts,
 ) -> Result<(), ClientError> {
     attempts.check_limit()?;
+    let client = &creator_of_root(client, path).await?;
     match client.create(path, data, CreateMode::Persistent).await {
         Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
             client.ensure(parent(path), CreateMode::Persistent).await

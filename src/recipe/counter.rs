@@ -12,6 +12,7 @@ use client::handle::Client;
 use client::znodes::{CreateMode, parent, set};
 use tree::code::Code;
 
+use crate::acl::creator_of_root;
 use crate::once::{ExactlyOnce, OnceError};
 use crate::reads::NO_WATCH;
 
@@ -162,12 +163,16 @@ impl Counter {
 
             let op = match version {
                 Some(version) => set(&self.path, &data, version),
-                None => self.client.create_op(self.path.as_str(), &data, CreateMode::Persistent),
+                None => {
+                    let creator = creator_of_root(&self.client, &self.path).await?;
+                    creator.create_op(self.path.as_str(), &data, CreateMode::Persistent)
+                }
             };
             match self.once.commit(&[op]).await {
                 Ok(_) => return Ok(next),
                 Err(OnceError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
-                    self.client.ensure(parent(&self.path), CreateMode::Persistent).await?;
+                    let creator = creator_of_root(&self.client, &self.path).await?;
+                    creator.ensure(parent(&self.path), CreateMode::Persistent).await?;
                 }
                 // Another client updated the counter first.
                 Err(OnceError::Refused { op: 0, code }) if is_conflict(code) => {}

@@ -12,7 +12,7 @@ use client::handle::{Attempts, Client};
 use client::znodes::{CreateMode, MultiError, OpOutcome, delete};
 use proto::record::MultiOp;
 
-use crate::acl::inherit;
+use crate::acl::{creator_of_root, inherit};
 use crate::ephemerals::random_uuid;
 use crate::paths::{child, or_root, validate};
 use crate::reads::NO_WATCH;
@@ -79,8 +79,10 @@ impl ExactlyOnce {
     /// See [`OnceError`].
     pub async fn commit(&mut self, ops: &[MultiOp<'_>]) -> Result<Option<Vec<OpOutcome>>, OnceError> {
         // If `dir` is missing, the transaction either creates it or fails.
-        let creator = inherit(&self.client, &self.dir).await?;
-        let creator = creator.unwrap_or_else(|| self.client.clone());
+        let creator = match inherit(&self.client, &self.dir).await? {
+            Some(creator) => creator,
+            None => creator_of_root(&self.client, &self.dir).await?,
+        };
         self.commit_as(&creator, ops).await
     }
 

@@ -135,6 +135,34 @@ fn new_nodes_get_the_acl_of_the_recipes_root() {
     as_stranger(&server, "cli set /a/k/open 2").expect_success("set");
 }
 
+/// Regression: the first value below a protected znode was open to everyone.
+#[test]
+fn a_new_root_gets_the_acl_of_a_protected_ancestor() {
+    let server = start(Settings::new());
+    as_amy(&server, &format!("barrier close /a {ACL}")).expect_success("close");
+    for words in WRITING_COMMANDS {
+        assert_eq!(as_amy(&server, words).expect_success(words).stderr, "");
+    }
+    let protected = assert_protected(&mut Session::open(server.address()), "/a");
+    assert!(protected > 10, "only {protected} znodes were checked");
+
+    // A znode below which every client may create protects nothing.
+    as_amy(&server, "barrier close /shared --acl auth::cdrwa,world:anyone:cr").expect_success("close");
+    as_stranger(&server, "lock /shared/jobs/l -- true").expect_success("lock");
+}
+
+/// Regression: only the root's ACL was copied, which was open.
+#[test]
+fn a_setting_in_a_protected_subtree_gets_its_acl() {
+    let server = start(Settings::new());
+    as_stranger(&server, "config set /c open.a=1").expect_success("set");
+    as_amy(&server, &format!("config set /c db.user=amy {ACL}")).expect_success("set");
+
+    as_amy(&server, "config set /c db.main.password=x open.b=2").expect_success("set");
+    assert_eq!(assert_protected(&mut Session::open(server.address()), "/c/db"), 4);
+    as_stranger(&server, "cli set /c/open/b 3").expect_success("set");
+}
+
 /// Without the admin permission, a client sees `amy:x`. A copy of that entry would lock every client out.
 #[test]
 fn an_acl_with_hidden_digests_is_not_copied() {
