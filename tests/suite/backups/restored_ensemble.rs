@@ -16,7 +16,7 @@ use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
 use crate::clients::watch_flag::NO_WATCH;
-use crate::command_line::assertions::assert_contains;
+use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::ringkeeper;
 use crate::command_line::exit_code;
 use crate::under_test;
@@ -404,7 +404,8 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
         .expect("the server serves")
         .mzxid;
     let words = ["backup", "--server", &ensemble.admin_address(0).to_string()];
-    ringkeeper(&words, Some(backup.path())).expect_success("backup");
+    let backed_up = ringkeeper(&words, Some(backup.path()));
+    assert_exit(&backed_up, exit_code::FAILURE, "a new timeline begins");
 
     // The same state is restored again.
     kill_all(&mut ensemble);

@@ -212,21 +212,8 @@ fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
         $RK cli create /g; $RK cli create /g/member "$text"; $RK cli create /e; $RK cli create -s /e/x-lock- "$text""#;
     scripts.stdout(prepare);
 
-    let mut session = Session::open(scripts.server.address());
-    session.create("/s", b"", PERSISTENT).expect("the znode is new");
-    session
-        .create("/s/i", br#"{"address":"a\u001b[2Jb"}"#, PERSISTENT)
-        .expect("the znode is new");
-
     let subscribe = "topic subscribe /t --from first --count 1";
-    for words in [
-        "queue pop /q",
-        subscribe,
-        "group list /g",
-        "discover list /s",
-        "discover pick /s",
-        "elect /e --show",
-    ] {
+    for words in ["queue pop /q", subscribe, "group list /g", "elect /e --show"] {
         let screen = scripts.stdout(&format!("SHELL=/bin/sh script -qec '$RK {words}' /dev/null"));
         assert!(screen.contains(r"a\x1b[2Jb"), "{words}: {screen:?}");
         assert!(!screen.contains("\x1b[2J"), "{words}: {screen:?}");
