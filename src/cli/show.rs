@@ -45,7 +45,7 @@ pub fn one_line(name: &str) -> Cow<'_, str> {
 }
 
 /// Formats JSON without the control characters that its syntax allows, whose escapes for a terminal would be invalid.
-pub fn json_line(json: &Value) -> String {
+pub fn json_line(json: &impl ToString) -> String {
     escape_controls(&json.to_string(), |code| format!("\\u{code:04x}")).into_owned()
 }
 

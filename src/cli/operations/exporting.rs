@@ -6,9 +6,10 @@
 //! Each line is therefore held back until the next one is known.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, IsTerminal, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 
+use indicatif::ProgressBar;
 use output::stdout::is_output_lost;
 use output::{errln, outln};
 
@@ -64,7 +65,13 @@ pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
     };
     let resumed_after = export.held.as_ref().map(|line| line.znode.record.path.clone());
 
-    let bar = progress("exported");
+    // A terminal mixes stderr into the lines, and may lead to a file, as under `docker exec -t`.
+    let is_on_terminal = export.file.is_none() && io::stdout().is_terminal();
+    let bar = if is_on_terminal {
+        ProgressBar::hidden()
+    } else {
+        progress("exported")
+    };
     let mut count = 0u64;
     let mut ephemerals = 0;
     let mut next = Some(root);
@@ -90,7 +97,9 @@ pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
 
     export.finish()?;
     warn_of_hidden_kinds(&location, &walk);
-    errln!("{count} nodes exported, {ephemerals} ephemeral nodes skipped");
+    if !is_on_terminal || ephemerals > 0 {
+        errln!("{count} nodes exported, {ephemerals} ephemeral nodes skipped");
+    }
     Ok(())
 }
 

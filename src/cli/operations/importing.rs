@@ -88,7 +88,7 @@ async fn write_all(
 fn validate(name: &str) -> Result<(File, Parents), CliError> {
     let unreadable = |error| format!("{name}: {error}");
     if name == "-" {
-        return spool(name, command_stdin()?);
+        return spool("standard input", command_stdin()?);
     }
     let mut file = File::open(name).map_err(unreadable)?;
     if !file.metadata().map_err(unreadable)?.is_file() {

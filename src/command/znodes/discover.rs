@@ -7,6 +7,7 @@ mod register;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use cli::show::json_line;
 use client::Client;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
@@ -119,7 +120,7 @@ fn show(listing: &ServiceListing, as_json: bool) {
     }
     if as_json {
         for instance in listing.instances.values() {
-            outln!("{}", String::from_utf8_lossy(&instance.to_json()));
+            outln!("{}", json_line(&String::from_utf8_lossy(&instance.to_json())));
         }
         return;
     }
@@ -151,7 +152,10 @@ fn row(name: &str, instance: &Instance) -> [String; 3] {
 fn show_changes(before: &ServiceListing, current: &ServiceListing, as_json: bool) {
     let print = |change: Change, name: &str, instance: &Instance| {
         if as_json {
-            outln!("{}", json!({ "change": change.name(), "instance": instance }));
+            outln!(
+                "{}",
+                json_line(&json!({ "change": change.name(), "instance": instance }))
+            );
         } else {
             let line = format!("{} {}", change.sign(), row(name, instance).join(" "));
             outln!("{}", line.trim_end());

@@ -59,10 +59,17 @@ pub(super) struct JavaSettings {
     file: BTreeMap<String, String>,
 }
 
-/// Returns the options that `zkCli.sh` passes to its JVM, in their order.
+/// Returns the options that the JVM of `zkCli.sh` gets. A later one overrides an earlier one.
 pub(super) fn jvm_flags() -> String {
     let variable = |name| env::var_os(name).unwrap_or_default().to_string_lossy().into_owned();
-    format!("{} {}", variable("CLIENT_JVMFLAGS"), variable("JVMFLAGS"))
+    let names = [
+        "JAVA_TOOL_OPTIONS",
+        "JDK_JAVA_OPTIONS",
+        "CLIENT_JVMFLAGS",
+        "JVMFLAGS",
+        "_JAVA_OPTIONS",
+    ];
+    names.map(variable).join(" ")
 }
 
 impl JavaSettings {

@@ -32,7 +32,7 @@ fn the_output_of_a_failed_export_is_not_imported() {
     assert_refused(&failed, "Insufficient permission : /a/d");
 
     let refused = run_with_input(&server, &["import", "-", "/b"], failed.stdout.as_bytes());
-    assert_refused(&refused, "is cut off");
+    assert_refused(&refused, "standard input is cut off");
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[a, zookeeper]");
 }
 

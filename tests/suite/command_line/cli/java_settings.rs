@@ -59,7 +59,9 @@ fn a_login_in_the_jvm_flags_is_applied() {
     };
 
     assert_contains(&identities(&flags, &[]), "sasl: bob");
-    assert_contains(&who_am_i(&server, "JVMFLAGS", &flags, &[]).stdout, "sasl: bob");
+    for variable in ["JVMFLAGS", "JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"] {
+        assert_contains(&who_am_i(&server, variable, &flags, &[]).stdout, "sasl: bob");
+    }
     assert_contains(&identities(&flags, &["--auth", "sasl:carol:c"]), "sasl: carol");
     let other = write(&dir, "client.properties", "zookeeper.sasl.clientconfig = Other \r\n");
     assert_contains(&identities(&flags, &["-client-configuration", &other]), "sasl: carol");

@@ -23,12 +23,14 @@ const CHILDREN: usize = 1_001;
 
 /// Returns what a single command prints on a terminal, as under `docker exec -t`.
 fn on_terminal(server: &Server, words: &str) -> String {
-    let line = format!(
-        "{} cli --server {} {words}",
-        binary().display(),
-        server.connect_string()
-    );
-    let finished = run(needs::program("script").args(["-qec", &line, "/dev/null"]), LIMIT);
+    command_on_terminal(server, &format!("cli {words}"))
+}
+
+fn command_on_terminal(server: &Server, words: &str) -> String {
+    let line = format!("{} {words}", binary().display());
+    let mut script = needs::program("script");
+    script.args(["-qec", &line, "/dev/null"]);
+    let finished = run(script.env("RINGKEEPER_CONNECT", server.connect_string()), LIMIT);
     finished.expect_success(words).stdout.replace("\r\n", "\n")
 }
 
@@ -56,16 +58,23 @@ fn only_the_interactive_shell_shortens_output() {
     shell.type_after("v…", "");
 }
 
-/// Regression: a terminal got `\x9b`, which is not JSON.
+/// Regression: a terminal got `\x9b`, which is not JSON, and the summary of an export.
 #[test]
 #[ignore = "needs other programs"]
 fn json_is_valid_on_a_terminal() {
     let server = start(Settings::new());
     stdout_of(&server, &["create", "/a", "\x7f\u{9b}"]);
-    for words in ["--json get /a", "export /a 2>/dev/null"] {
+    for words in ["--json get /a", "export /a"] {
         let json: serde_json::Value = serde_json::from_str(&on_terminal(&server, words)).expect(words);
         assert_eq!(json["data"], "\x7f\u{9b}");
     }
+
+    let instance = serde_json::json!({ "name": "web", "id": "i", "address": "h", "port": 80, "payload": "\u{9b}" });
+    stdout_of(&server, &["create", "/web"]);
+    stdout_of(&server, &["create", "/web/i", &instance.to_string()]);
+    let listed = command_on_terminal(&server, "discover list /web --json");
+    let json: serde_json::Value = serde_json::from_str(&listed).expect(&listed);
+    assert_eq!(json["payload"], "\u{9b}");
 }
 
 /// Regression: a marked paste was one command, and only the first line of an unmarked one ran.
