@@ -24,7 +24,7 @@ use client::{Change, Client, ClientError, CreateMode, Events};
 use ids::Millis;
 use tree::code::Code;
 
-use crate::acl::creator_below;
+use crate::acl::{creator_below, creator_of_root};
 use crate::ephemerals::{Cleanup, Ephemerals, random_uuid};
 use crate::paths::{child, validate};
 use crate::reads::{NO_WATCH, SET_WATCH};
@@ -39,7 +39,8 @@ const READY: &str = "ready";
 /// If the server rejects a request.
 pub async fn close(client: &Client, path: &str) -> Result<(), ClientError> {
     validate(path)?;
-    client.ensure(path, CreateMode::Persistent).await?;
+    let creator = creator_of_root(client, path).await?;
+    creator.ensure(path, CreateMode::Persistent).await?;
     client.note_created(path);
     Ok(())
 }
