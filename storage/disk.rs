@@ -134,7 +134,7 @@ impl Drop for HeldFile {
 }
 
 /// The reason given in error messages for an unreadable page of a mapped file.
-pub const UNREADABLE: &str = "the disk cannot read this page (see the kernel log), or the file was truncated";
+pub(crate) const UNREADABLE: &str = "the disk cannot read this page (see the kernel log), or the file was truncated";
 
 /// The contents of a whole file, mapped into memory.
 ///
@@ -357,12 +357,12 @@ pub trait DiskFile: 'static {
 }
 
 /// Rounds `len` up to a multiple of [`BLOCK`].
-pub const fn block_up(len: u64) -> u64 {
+pub(crate) const fn block_up(len: u64) -> u64 {
     len.next_multiple_of(BLOCK as u64)
 }
 
 /// Rounds `len` down to a multiple of [`BLOCK`].
-pub const fn block_down(len: u64) -> u64 {
+pub(crate) const fn block_down(len: u64) -> u64 {
     len - len % BLOCK as u64
 }
 
@@ -401,7 +401,7 @@ fn padded<F: DiskFile>(file: &F, bytes: &[u8]) -> (F::Buffer, usize) {
 ///
 /// # Errors
 /// If a write fails.
-pub async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Result<()> {
+pub(crate) async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Result<()> {
     write_zeros_while(file, from, to, never_stop).await
 }
 
@@ -415,7 +415,7 @@ pub(crate) async fn never_stop(_offset: u64) -> bool {
 ///
 /// # Errors
 /// If a write fails.
-pub async fn write_zeros_while<F: DiskFile>(
+pub(crate) async fn write_zeros_while<F: DiskFile>(
     file: &F,
     from: u64,
     to: u64,

@@ -99,7 +99,7 @@ pub enum OpenError {
 }
 
 /// The error with which a caller rejects a record.
-pub type VisitError = Box<dyn Error + Send + Sync>;
+pub(crate) type VisitError = Box<dyn Error + Send + Sync>;
 
 impl OpenError {
     /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.

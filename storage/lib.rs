@@ -23,8 +23,8 @@
 //! crash cases.
 
 pub mod disk;
-pub mod error;
-pub mod generation;
+mod error;
+mod generation;
 pub mod held;
 pub mod inspect;
 pub mod lock;
@@ -33,10 +33,10 @@ pub mod log;
 mod lost_pages;
 pub mod mem;
 pub mod mirrored;
-pub mod os;
+mod os;
 mod prepare;
 pub mod record;
-pub mod recover;
+mod recover;
 pub mod register;
 pub mod repair;
 pub mod scrub;

@@ -212,7 +212,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Panics
     /// As [`append`](Log::append).
-    pub fn append_parts(&self, seq: u64, parts: &[&[u8]]) -> Result<(), AppendError> {
+    pub(crate) fn append_parts(&self, seq: u64, parts: &[&[u8]]) -> Result<(), AppendError> {
         let payload_len: usize = parts.iter().map(|part| part.len()).sum();
         if payload_len > self.options.record_len_max {
             return Err(AppendError::TooLong);

@@ -43,7 +43,7 @@ use crate::lock::segments::SegmentLock;
 use crate::scrub::ScrubTarget;
 use crate::sys::map::ReadMap;
 use file::is_direct;
-pub use file::{OsBuffer, OsFile};
+pub(crate) use file::{OsBuffer, OsFile};
 use space::SpaceTracker;
 
 /// The space of a removed large file is freed in steps of this size, with the pause below: at most 420 MB/s.

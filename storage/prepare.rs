@@ -32,7 +32,7 @@ use crate::log::{InProgress, Log, LogOptions, Prepared, SegmentInfo, State};
 use crate::segment;
 
 /// The maximum number of spares that recovery keeps at startup. It removes the others.
-pub const SPARES_MAX: usize = 1;
+pub(crate) const SPARES_MAX: usize = 1;
 
 /// The maximum number of spares that a purge keeps. Within this limit, a purge keeps as many spares as it frees
 /// segments, because about that many are needed before the next purge. `PURGE_SPARES_MAX_BYTES` limits their total

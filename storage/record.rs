@@ -28,12 +28,12 @@ const MAGIC: u32 = u32::from_le_bytes(*b"RKB1");
 /// The length of a batch header, in bytes.
 pub const BATCH_HEADER_LEN: usize = 64;
 /// The length of a record header, in bytes.
-pub const RECORD_HEADER_LEN: usize = 16;
+pub(crate) const RECORD_HEADER_LEN: usize = 16;
 /// The alignment of batches and records, in bytes.
 pub const ALIGN: usize = 8;
 
 /// Marks the last batch of a segment. The log continues in the next segment.
-pub const FLAG_CLOSES: u32 = 1;
+pub(crate) const FLAG_CLOSES: u32 = 1;
 /// The position of the *commit distance* in the flags. It is 1 if every record before the batch was known to be
 /// committed, 1 more for each seq that the commit point was behind, and 0 if that point is unknown or too far behind.
 const COMMIT_DISTANCE_SHIFT: u32 = 1;
@@ -232,7 +232,7 @@ pub struct Record<'a> {
 
 /// Decodes the record at the start of `bytes`. Returns `None` if it is incomplete, damaged or does not continue
 /// `chain`.
-pub fn decode_record(chain: u32, bytes: &[u8]) -> Option<Record<'_>> {
+pub(crate) fn decode_record(chain: u32, bytes: &[u8]) -> Option<Record<'_>> {
     let header = bytes.get(..RECORD_HEADER_LEN)?;
     let payload_len = u32_at(header, 0) as usize;
     let payload = bytes.get(RECORD_HEADER_LEN..)?.get(..payload_len)?;
@@ -269,7 +269,7 @@ pub struct BatchEnd {
 ///
 /// # Errors
 /// The offset of the first invalid record.
-pub fn check_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<BatchEnd, BadRecord> {
+pub(crate) fn check_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<BatchEnd, BadRecord> {
     let mut end = BatchEnd {
         chain: batch.chain,
         last_seq,
@@ -290,7 +290,7 @@ pub fn check_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<Batch
 ///
 /// # Errors
 /// The offset of the first invalid record.
-pub fn check_first_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<BatchEnd, BadRecord> {
+pub(crate) fn check_first_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<BatchEnd, BadRecord> {
     let mut end = BatchEnd {
         chain: batch.chain,
         last_seq,

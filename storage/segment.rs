@@ -34,7 +34,7 @@ const ZEROS: [u8; BLOCK] = [0; BLOCK];
 /// The offset of the first batch. The header has its own block, so later batches never rewrite it.
 pub const BATCHES_AT: u64 = BLOCK as u64;
 /// The minimum length of a segment, in bytes. Below it, rolling over would cost more than writing.
-pub const SEGMENT_LEN_MIN: u64 = 64 * 1024;
+pub(crate) const SEGMENT_LEN_MIN: u64 = 64 * 1024;
 /// The maximum length of a segment, in bytes. A batch's length must fit into a `u32`.
 pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 /// Every batch in flight starts less than this many bytes after the block that holds the durable end of the log. It is
@@ -113,7 +113,7 @@ impl Header {
     }
 
     /// Returns the index of the previous segment.
-    pub fn prev_index(&self) -> u64 {
+    pub(crate) fn prev_index(&self) -> u64 {
         let distance = if self.cut == 0 { 1 } else { self.cut };
         self.segment_id.index.saturating_sub(u64::from(distance))
     }
@@ -164,7 +164,7 @@ pub enum HeaderStatus {
 }
 
 /// Reads the header of a segment file that is mapped.
-pub fn mapped_header(map: &impl DiskMap) -> HeaderStatus {
+pub(crate) fn mapped_header(map: &impl DiskMap) -> HeaderStatus {
     let found = header(map);
     if map.lost().is_some() {
         HeaderStatus::Unreadable
@@ -339,7 +339,7 @@ pub(crate) fn beyond(bytes: &[u8], salt: Option<u64>, stop: Position) -> Beyond 
 
 /// Searches after `damage` for a batch that proves that the damaged position was durable. `salt` is the log's salt. If
 /// it is unknown, any salt matches.
-pub fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Option<Position> {
+pub(crate) fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Option<Position> {
     match beyond(bytes, salt, damage) {
         Beyond::Proof(position) => Some(position),
         Beyond::Nothing | Beyond::Stale { .. } => None,
@@ -367,12 +367,12 @@ pub fn name(index: u64) -> String {
 }
 
 /// Returns the file name of a purged segment that is kept for reuse.
-pub fn spare_name(number: u64) -> String {
+pub(crate) fn spare_name(number: u64) -> String {
     format!("spare.{number:016x}")
 }
 
 /// Returns the file name of a segment that is being created. A leftover one can be removed.
-pub fn new_name(number: u64) -> String {
+pub(crate) fn new_name(number: u64) -> String {
     format!("new.{number:016x}")
 }
 
@@ -382,12 +382,12 @@ pub fn index_of(name: &str) -> Option<u64> {
 }
 
 /// Returns the number in the name of a spare, or `None` for any other file.
-pub fn spare_number_of(name: &str) -> Option<u64> {
+pub(crate) fn spare_number_of(name: &str) -> Option<u64> {
     number_after(name, "spare.")
 }
 
 /// Returns the number in the name of a segment that is being created, or `None` for any other file.
-pub fn new_number_of(name: &str) -> Option<u64> {
+pub(crate) fn new_number_of(name: &str) -> Option<u64> {
     number_after(name, "new.")
 }
 

@@ -27,7 +27,7 @@ use crate::topology::{Machine, parse_cpu_list};
 const PREFIX: &str = "ringkeeper";
 
 /// How long to wait for the lock. A server holds it for milliseconds, unless it has been stopped meanwhile.
-pub const LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
 
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(2);
 

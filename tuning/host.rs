@@ -21,13 +21,13 @@ use crate::Driver;
 pub use directory::{Directory, DirectoryProblem};
 
 /// The minimum locked memory, in bytes, that glommio requires to create an executor.
-pub const MEMLOCK_MIN_BYTES: u64 = 512 * 1024;
+pub(crate) const MEMLOCK_MIN_BYTES: u64 = 512 * 1024;
 /// The major and minor version of the oldest kernel on which the server runs, using epoll. Rust's standard library and
 /// glibc require the same version, so the server does not check it. The newer calls that the server makes, such as
 /// `statx` and `getrandom`, have fallbacks.
 pub const KERNEL_MIN: (u32, u32) = (3, 2);
 /// The number of connections to plan for if `maxCnxns` is not set.
-pub const CONNECTIONS_EXPECTED: u64 = 10_000;
+pub(crate) const CONNECTIONS_EXPECTED: u64 = 10_000;
 /// File descriptors per executor, rounded up: three rings, an eventfd, and those of its thread pool.
 const DESCRIPTORS_PER_EXECUTOR: u64 = 16;
 /// File descriptors for the log, snapshots, listeners and standard streams, rounded up.

@@ -17,7 +17,7 @@ pub mod claim;
 mod driver;
 pub mod host;
 pub mod knobs;
-pub mod layout;
+mod layout;
 pub mod placement;
 pub mod probe;
 pub mod profile;
@@ -26,7 +26,7 @@ pub mod setup;
 pub mod shell;
 mod sys;
 pub mod systemd;
-pub mod topology;
+mod topology;
 
 pub use driver::{Driver, preferred_drivers};
 pub use layout::{Group, Layout, LayoutParseError};

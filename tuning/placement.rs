@@ -134,7 +134,7 @@ impl Plan {
     }
 
     /// Returns the CPUs on which a pinned executor polls, in ascending order, with one entry per executor.
-    pub fn polling_cpus(&self) -> Vec<usize> {
+    pub(crate) fn polling_cpus(&self) -> Vec<usize> {
         let polling = self.executors.iter().filter(|executor| executor.spin_us > 0);
         let mut cpus: Vec<usize> = polling.filter_map(Executor::own_cpu).collect();
         cpus.sort_unstable();

@@ -26,7 +26,7 @@ pub fn path(path: &Path) -> String {
 
 /// Like [`path`], for a path that need not exist. The server reports a missing directory more clearly than systemd
 /// does.
-pub fn optional_path(path: &Path) -> String {
+pub(crate) fn optional_path(path: &Path) -> String {
     word(&format!("-{}", path.to_string_lossy()))
 }
 

@@ -13,7 +13,7 @@ use crate::cgroup::{read_quotas, read_text};
 
 /// The unparsed contents of the kernel's topology files. A missing file is an empty string.
 #[derive(Clone, Debug, Default)]
-pub struct TopologyFiles {
+pub(crate) struct TopologyFiles {
     /// CPUs that this process may run on, from sched_getaffinity.
     pub allowed: Vec<usize>,
     /// One entry per allowed CPU, in the order of `allowed`.
@@ -26,7 +26,7 @@ pub struct TopologyFiles {
 
 /// The unparsed topology files of one CPU.
 #[derive(Clone, Debug, Default)]
-pub struct CpuFiles {
+pub(crate) struct CpuFiles {
     /// `topology/thread_siblings_list`: the CPUs of the same physical core.
     pub siblings: String,
     /// `cache/index3/shared_cpu_list`: the CPUs that share the last-level cache.
@@ -68,7 +68,7 @@ impl Machine {
 
     /// Parses the kernel's files. Missing or invalid data falls back to the simplest topology: one core per CPU, one
     /// cache, one node and no quota.
-    pub fn from_facts(files: &TopologyFiles) -> Machine {
+    pub(crate) fn from_facts(files: &TopologyFiles) -> Machine {
         let mut allowed = files.allowed.clone();
         if allowed.is_empty() {
             allowed.push(0);
@@ -139,7 +139,7 @@ impl Machine {
     }
 
     /// Whether the cgroup's quota is lower than the number of allowed CPUs.
-    pub fn limited_by_quota(&self) -> bool {
+    pub(crate) fn limited_by_quota(&self) -> bool {
         self.usable_cpus() < self.cpus.len()
     }
 
@@ -151,7 +151,7 @@ impl Machine {
 
 impl TopologyFiles {
     /// Reads the kernel's files. Those that are missing are left empty.
-    pub fn read() -> TopologyFiles {
+    pub(crate) fn read() -> TopologyFiles {
         let allowed = allowed_cpus();
         let cpus = allowed.iter().map(|&id| CpuFiles::read(id)).collect();
         TopologyFiles {

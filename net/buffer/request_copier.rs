@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::Frame;
 
 /// Maximum size of a shared copy. A longer frame gets its own copy.
-pub const SHARED_COPY_MAX_BYTES: usize = 16 * 1024;
+pub(crate) const SHARED_COPY_MAX_BYTES: usize = 16 * 1024;
 
 /// Copies request bodies out of a receive buffer. The requests of one turn share one allocation.
 #[derive(Debug, Default)]

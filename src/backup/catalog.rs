@@ -21,7 +21,7 @@ use crate::timeline::{buffered, logs, snapshots, verify_snapshot};
 const RETRIES_MAX: usize = 3;
 
 /// The contents of a backup directory.
-pub struct Catalog {
+pub(crate) struct Catalog {
     pub dir: PathBuf,
     /// The timelines, oldest first.
     pub timelines: Vec<TimelineFiles>,
@@ -31,7 +31,7 @@ pub struct Catalog {
 }
 
 /// The files of one timeline.
-pub struct TimelineFiles {
+pub(crate) struct TimelineFiles {
     pub dir: PathBuf,
     pub name: String,
     /// When the timeline began, in ms since 1970.
@@ -44,7 +44,7 @@ pub struct TimelineFiles {
 }
 
 /// A snapshot or log file, with its manifest record if it has one.
-pub struct BackupFile<R> {
+pub(crate) struct BackupFile<R> {
     /// The zxid in the file name: the last transaction of a snapshot, or the first of a log.
     pub zxid: Zxid,
     pub path: PathBuf,
@@ -53,7 +53,7 @@ pub struct BackupFile<R> {
 
 impl Catalog {
     /// Lists a backup directory, or only one timeline if `path` is the directory of one.
-    pub fn read(path: &Path) -> Result<Catalog, DamagedFile> {
+    pub(crate) fn read(path: &Path) -> Result<Catalog, DamagedFile> {
         // Resolve `.` and symbolic links, because the timeline's name is needed.
         let is_unnamed = manifest::begun_ms(&file_name(path)).is_none() && path.join(VERSION_DIR).is_dir();
         let resolved = if is_unnamed { path.canonicalize().ok() } else { None };
@@ -73,7 +73,7 @@ impl Catalog {
     }
 
     /// Lists a backup directory.
-    pub fn read_all(dir: &Path) -> Result<Catalog, DamagedFile> {
+    pub(crate) fn read_all(dir: &Path) -> Result<Catalog, DamagedFile> {
         let (manifest, mut manifest_problem) = match Manifest::read(dir) {
             Ok(manifest) => (manifest, None),
             Err(error) => (None, Some(tolerate_manifest_error(dir, error)?)),
@@ -104,7 +104,7 @@ impl Catalog {
 
     /// Fails if the manifest is missing or damaged, because files missing at the end of the backup are then
     /// undetectable.
-    pub fn check_manifest(&self) -> Result<(), DamagedFile> {
+    pub(crate) fn check_manifest(&self) -> Result<(), DamagedFile> {
         let Some(problem) = &self.manifest_problem else {
             return Ok(());
         };
@@ -113,7 +113,7 @@ impl Catalog {
     }
 
     /// Fails unless the manifest reliably records where the backup ends.
-    pub fn check_extent(&self) -> Result<(), DamagedFile> {
+    pub(crate) fn check_extent(&self) -> Result<(), DamagedFile> {
         self.check_manifest()?;
         let mut records = self.timelines.iter().filter_map(|listing| listing.record.as_ref());
         if records.any(|record| record.is_unconfirmed) {
@@ -125,7 +125,7 @@ impl Catalog {
     }
 
     /// Returns a manifest with the records of all timelines that have one.
-    pub fn manifest(&self) -> Manifest {
+    pub(crate) fn manifest(&self) -> Manifest {
         let recorded = |listing: &TimelineFiles| Some((listing.name.clone(), listing.record.clone()?));
         Manifest(self.timelines.iter().filter_map(recorded).collect())
     }
@@ -161,7 +161,7 @@ fn tolerate_manifest_error(dir: &Path, error: ManifestError) -> Result<String, D
 }
 
 /// Runs `read` on the catalog of `path`. Retries if it failed while a running backup was pruning files.
-pub fn read_consistently<T, E: From<DamagedFile>>(
+pub(crate) fn read_consistently<T, E: From<DamagedFile>>(
     path: &Path,
     read: impl Fn(&Catalog) -> Result<T, E>,
 ) -> Result<T, E> {
@@ -181,7 +181,7 @@ pub fn read_consistently<T, E: From<DamagedFile>>(
 
 impl TimelineFiles {
     /// Lists the files of the timeline in `dir`: those on disk, and those that only `record` names.
-    pub fn read(dir: &Path, record: Option<TimelineRecord>) -> Result<TimelineFiles, DamagedFile> {
+    pub(crate) fn read(dir: &Path, record: Option<TimelineRecord>) -> Result<TimelineFiles, DamagedFile> {
         let name = file_name(dir);
         let files = dir.join(VERSION_DIR);
         let recorded = record.clone().unwrap_or_default();
@@ -196,7 +196,7 @@ impl TimelineFiles {
     }
 
     /// Returns the timeline's first snapshot. Fails if the snapshot or the whole timeline is missing.
-    pub fn first_snapshot(&self) -> Result<&BackupFile<SnapshotRecord>, DamagedFile> {
+    pub(crate) fn first_snapshot(&self) -> Result<&BackupFile<SnapshotRecord>, DamagedFile> {
         let files = self.dir.join(VERSION_DIR);
         for dir in [&self.dir, &files] {
             fs::metadata(dir).map_err(|error| DamagedFile::io(dir, &error))?;
@@ -208,7 +208,7 @@ impl TimelineFiles {
 
     /// Returns the newest zxid according to the manifest and the snapshot names. Unrecorded logs may contain later
     /// ones.
-    pub fn recorded_end(&self) -> Zxid {
+    pub(crate) fn recorded_end(&self) -> Zxid {
         let recorded = self
             .record
             .as_ref()
@@ -217,26 +217,26 @@ impl TimelineFiles {
     }
 
     /// Returns the name of the history that the timeline belongs to. See [`TimelineRecord::history`].
-    pub fn history(&self) -> &str {
+    pub(crate) fn history(&self) -> &str {
         self.record.as_ref().map_or("", |record| &record.history)
     }
 
     /// Returns the paths of the timeline's snapshots and logs.
-    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
         let snapshots = self.snapshots.iter().map(|file| &file.path);
         let logs = self.logs.iter().map(|file| &file.path);
         snapshots.chain(logs)
     }
 
     /// Returns the zxid of the newest snapshot, or zero if there is none.
-    pub fn last_snapshot(&self) -> Zxid {
+    pub(crate) fn last_snapshot(&self) -> Zxid {
         self.snapshots.last().map_or(Zxid::ZERO, |snapshot| snapshot.zxid)
     }
 }
 
 impl BackupFile<SnapshotRecord> {
     /// Compares the file with its record. An unrecorded snapshot is checked by its own checksums.
-    pub fn check(&self) -> Result<(), DamagedFile> {
+    pub(crate) fn check(&self) -> Result<(), DamagedFile> {
         let Some(record) = self.record else {
             return verify_snapshot(&self.path, &self.path).map_err(|error| DamagedFile::new(&self.path, error));
         };
@@ -252,7 +252,7 @@ impl BackupFile<SnapshotRecord> {
     }
 
     /// Reads the file and computes a manifest record for it.
-    pub fn measure(&self) -> io::Result<SnapshotRecord> {
+    pub(crate) fn measure(&self) -> io::Result<SnapshotRecord> {
         let mut file = buffered(&self.path)?;
         let mut hasher = crc32fast::Hasher::new();
         let mut len = 0;
@@ -275,7 +275,7 @@ impl BackupFile<SnapshotRecord> {
 
     /// Returns when the snapshot was taken, in ms since 1970. Without a record, this is the file's modification time,
     /// which is too late if the file was copied, but never too early.
-    pub fn taken_ms(&self) -> i64 {
+    pub(crate) fn taken_ms(&self) -> i64 {
         if let Some(record) = self.record {
             return record.taken_ms;
         }
@@ -313,7 +313,7 @@ fn merge<R>(
 }
 
 /// Returns the last component of `path`, or an empty string if it has none.
-pub fn file_name(path: &Path) -> String {
+pub(crate) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 

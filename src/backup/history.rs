@@ -31,7 +31,7 @@ struct Creation {
 
 /// Returns the value of `TimelineRecord::history` for a timeline, and logs a warning if it starts a new history.
 /// `earlier` is sorted oldest first.
-pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
+pub(crate) fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
     let Some(previous) = earlier.last() else {
         return String::new();
     };
@@ -54,7 +54,7 @@ pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
 }
 
 /// Returns whether `listing` starts before `other` and has all of its states, as after `backup --since`.
-pub fn includes(listing: &TimelineFiles, other: &TimelineFiles) -> bool {
+pub(crate) fn includes(listing: &TimelineFiles, other: &TimelineFiles) -> bool {
     let (Some(first), Some(other_first)) = (listing.snapshots.first(), other.snapshots.first()) else {
         return false;
     };
@@ -70,7 +70,7 @@ pub fn includes(listing: &TimelineFiles, other: &TimelineFiles) -> bool {
 }
 
 /// Returns whether both timelines have the same transaction with this zxid, and therefore the same state after it.
-pub fn have_same_txn(listing: &TimelineFiles, other: &TimelineFiles, zxid: Zxid) -> bool {
+pub(crate) fn have_same_txn(listing: &TimelineFiles, other: &TimelineFiles, zxid: Zxid) -> bool {
     txn_at(listing, zxid).is_some_and(|txn| txn_at(other, zxid) == Some(txn))
 }
 

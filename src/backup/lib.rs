@@ -46,6 +46,6 @@ pub mod source;
 pub mod start;
 pub mod state;
 pub mod store;
-pub mod timeline;
+mod timeline;
 mod torn_write;
 pub mod verify;

@@ -21,7 +21,7 @@ use crate::timeline::buffered;
 use crate::torn_write::{ExpectedLen, is_torn_write};
 
 /// Reads the log files of a timeline as one sequence of transactions.
-pub struct LogReader<'l> {
+pub(crate) struct LogReader<'l> {
     listing: &'l TimelineFiles,
     /// The file being read, or the next one to be opened.
     index: usize,
@@ -37,7 +37,7 @@ pub struct LogReader<'l> {
 }
 
 /// A position in a timeline's log. After an error, this is where the damage starts.
-pub struct LogPosition {
+pub(crate) struct LogPosition {
     /// The index of the file.
     pub index: usize,
     /// Number of bytes at the start of that file that are known to be intact.
@@ -65,14 +65,14 @@ struct FileEnd {
 
 impl<'l> LogReader<'l> {
     /// Reads the transactions after `base`, starting with the file that holds the first of them.
-    pub fn after(listing: &'l TimelineFiles, base: Zxid) -> LogReader<'l> {
+    pub(crate) fn after(listing: &'l TimelineFiles, base: Zxid) -> LogReader<'l> {
         let next = base.to_u64().saturating_add(1);
         let index = listing.logs.iter().rposition(|log| log.zxid.to_u64() <= next);
         LogReader::from_file(listing, index.unwrap_or(0), base)
     }
 
     /// Reads the transactions after `base`, starting with the file at `index`.
-    pub fn from_file(listing: &'l TimelineFiles, index: usize, base: Zxid) -> LogReader<'l> {
+    pub(crate) fn from_file(listing: &'l TimelineFiles, index: usize, base: Zxid) -> LogReader<'l> {
         LogReader {
             listing,
             index,
@@ -85,13 +85,13 @@ impl<'l> LogReader<'l> {
     }
 
     /// Reads all transactions from the file at `index` on.
-    pub fn at_file(listing: &'l TimelineFiles, index: usize) -> LogReader<'l> {
+    pub(crate) fn at_file(listing: &'l TimelineFiles, index: usize) -> LogReader<'l> {
         let first = listing.logs.get(index).map_or(0, |log| log.zxid.to_u64());
         LogReader::from_file(listing, index, Zxid::from_u64(first.saturating_sub(1)))
     }
 
     /// Returns how far the log has been read.
-    pub fn position(&self) -> LogPosition {
+    pub(crate) fn position(&self) -> LogPosition {
         LogPosition {
             index: self.index,
             intact_len: self.intact_len,
@@ -99,13 +99,13 @@ impl<'l> LogReader<'l> {
     }
 
     /// Returns the zxid of the last transaction that was read.
-    pub fn last(&self) -> Zxid {
+    pub(crate) fn last(&self) -> Zxid {
         self.last
     }
 
     /// Returns the next transaction, or `None` at the end of the log. Fails if the log ends earlier than the manifest
     /// records.
-    pub fn next_txn(&mut self) -> Result<Option<Txn>, DamagedFile> {
+    pub(crate) fn next_txn(&mut self) -> Result<Option<Txn>, DamagedFile> {
         while let Some(log) = self.listing.logs.get(self.index) {
             match self.read_from(log)? {
                 Some(txn) if txn.zxid <= self.base => {}
@@ -127,7 +127,7 @@ impl<'l> LogReader<'l> {
     }
 
     /// Reads to the end.
-    pub fn finish(&mut self) -> Result<(), DamagedFile> {
+    pub(crate) fn finish(&mut self) -> Result<(), DamagedFile> {
         while self.next_txn()?.is_some() {}
         Ok(())
     }
@@ -235,7 +235,7 @@ fn has_gap(last: Zxid, next: Zxid) -> bool {
 
 /// Returns the error for a gap between `last` and `next`, whose log file no manifest lists. The error names the file
 /// that would start after `last`.
-pub fn missing(listing: &TimelineFiles, last: Zxid, next: Zxid) -> DamagedFile {
+pub(crate) fn missing(listing: &TimelineFiles, last: Zxid, next: Zxid) -> DamagedFile {
     let name = format!("{LOG}.{:x}", last.to_u64().saturating_add(1));
     let problem = format!("the log with the transactions between {last} and {next} is missing");
     DamagedFile::new(&listing.dir.join(VERSION_DIR).join(name), problem)
@@ -262,14 +262,14 @@ impl OpenLog {
 }
 
 /// Returns the transaction `zxid`, unless the timeline's log lacks it or is damaged there.
-pub fn txn_at(listing: &TimelineFiles, zxid: Zxid) -> Option<Txn> {
+pub(crate) fn txn_at(listing: &TimelineFiles, zxid: Zxid) -> Option<Txn> {
     let previous = Zxid::from_u64(zxid.to_u64().checked_sub(1)?);
     let txn = LogReader::after(listing, previous).next_txn().ok()??;
     (txn.zxid == zxid).then_some(txn)
 }
 
 /// Returns the newest zxid of a timeline. Damage is not reported here, but when that state is read.
-pub fn end_of(listing: &TimelineFiles) -> Zxid {
+pub(crate) fn end_of(listing: &TimelineFiles) -> Zxid {
     for (index, log) in listing.logs.iter().enumerate().rev() {
         if is_fully_recorded(log) {
             break;

@@ -87,7 +87,7 @@ pub(super) enum ManifestError {
 
 impl Manifest {
     /// Reads the manifest of a backup directory. Returns `None` if there is none.
-    pub fn read(dir: &Path) -> Result<Option<Manifest>, ManifestError> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<Manifest>, ManifestError> {
         match user_file::read(&dir.join(FILE), LEN_MAX) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             bytes => Manifest::decode(&bytes?).map(Some),
@@ -95,7 +95,7 @@ impl Manifest {
     }
 
     /// Replaces the manifest atomically and durably. Refuses one that is too long to be read again.
-    pub fn write(&self, dir: &Path) -> io::Result<()> {
+    pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let text = self.encode();
         if text.len() as u64 > LEN_MAX {
             let problem = format!("the manifest would exceed {LEN_MAX} bytes; set --keep, or use a new directory");
@@ -137,14 +137,14 @@ impl Manifest {
 
 impl TimelineRecord {
     /// Returns the newest zxid in the recorded files. It is below `last_zxid` after a damaged file has been set aside.
-    pub fn last_in_files(&self) -> u64 {
+    pub(crate) fn last_in_files(&self) -> u64 {
         let snapshots = self.snapshots.keys().filter_map(|name| zxid_of(name));
         let logs = self.logs.values().map(|log| log.last_zxid);
         snapshots.chain(logs).max().unwrap_or(0)
     }
 
     /// Lowers `last_zxid` to the end of the recorded files, accepting the loss of any later transactions.
-    pub fn end_at_last_file(&mut self) {
+    pub(crate) fn end_at_last_file(&mut self) {
         if self.last_in_files() < self.last_zxid {
             self.last_zxid = self.last_in_files();
             self.complete_until_ms = None;

@@ -9,7 +9,7 @@ use std::path::Path;
 const SHARED_BITS: u32 = 0o077;
 
 /// Creates a file, or truncates an existing one.
-pub fn create_file(path: &Path) -> io::Result<File> {
+pub(crate) fn create_file(path: &Path) -> io::Result<File> {
     OpenOptions::new()
         .write(true)
         .create(true)
@@ -19,13 +19,13 @@ pub fn create_file(path: &Path) -> io::Result<File> {
 }
 
 /// Creates a directory and its missing parents.
-pub fn create_dir(path: &Path) -> io::Result<()> {
+pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 /// Removes the permissions of group and others. Failure is only logged, because some network file systems have no
 /// modes.
-pub fn restrict(path: &Path) {
+pub(crate) fn restrict(path: &Path) {
     let Ok(mode) = fs::metadata(path).map(|metadata| metadata.permissions().mode()) else {
         return;
     };

@@ -15,7 +15,7 @@ use crate::repair::check_last_state;
 use crate::timeline::clear_receiving;
 
 /// Prunes the backup, and returns the paths of the removed files and timelines.
-pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     let catalog = Catalog::read_all(root).map_err(invalid)?;
     catalog.check_manifest().map_err(invalid)?;
     let Some(newest) = catalog.timelines.last() else {
@@ -118,7 +118,7 @@ impl<'c> Expired<'c> {
 }
 
 /// Returns whether a write failed for lack of space.
-pub fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

@@ -23,7 +23,7 @@ use crate::{history, private};
 
 /// The end of a backup, from which the next round continues.
 #[derive(Default)]
-pub struct BackupEnd {
+pub(crate) struct BackupEnd {
     /// The last timeline, if it can be continued.
     pub timeline: Option<Timeline>,
     /// The name of the last timeline, if it has no intact snapshot. That timeline is set aside only after a new one
@@ -34,7 +34,7 @@ pub struct BackupEnd {
 }
 
 /// Opens a backup for writing. Any damage is added to `found`, even if a later step fails.
-pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
+pub(crate) fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
     let mut catalog = Catalog::read_all(root).map_err(invalid)?;
     if let Err(damage) = catalog.check_manifest() {
         copy_manifest_aside(root, &damage.path)?;
@@ -115,7 +115,7 @@ fn open_newest(root: &Path, newest: &mut TimelineFiles, found: &mut Vec<DamagedF
 }
 
 /// Checks the files that a restore of the timeline's last state reads, without building the tree.
-pub fn check_last_state(listing: &TimelineFiles) -> Result<(), DamagedFile> {
+pub(crate) fn check_last_state(listing: &TimelineFiles) -> Result<(), DamagedFile> {
     let snapshot = listing.snapshots.last().unwrap_or(listing.first_snapshot()?);
     snapshot.check()?;
     LogReader::after(listing, snapshot.zxid).finish()
@@ -242,7 +242,7 @@ fn set_aside(root: &Path, listing: &mut TimelineFiles, damage: DamagedFile) -> i
 
 /// Sets aside a damaged file of a timeline whose later states are intact, along with the older files that are useless
 /// without it.
-pub fn give_up_file(root: &Path, listing: &mut TimelineFiles, name: &str) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn give_up_file(root: &Path, listing: &mut TimelineFiles, name: &str) -> io::Result<Vec<PathBuf>> {
     let is_known = listing.files().any(|path| file_name(path) == name) || is_missing_log(listing, name);
     let Some(zxid) = manifest::zxid_of(name).filter(|_| is_known) else {
         let dir = listing.dir.display();
@@ -325,7 +325,7 @@ fn set_aside_and_unrecord(root: &Path, listing: &mut TimelineFiles, path: &Path)
 }
 
 /// Moves a file or timeline to `damaged/`. Returns its new path, or `None` if it does not exist.
-pub fn move_aside(root: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
+pub(crate) fn move_aside(root: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     if !path.try_exists()? {
         return Ok(None);
     }
@@ -356,7 +356,10 @@ fn path_in_damaged_dir(root: &Path, path: &Path) -> io::Result<PathBuf> {
 
 /// Returns the timeline's record, updated with the files that are new or have grown. The record never shrinks, so that
 /// damage stays detectable. `open_log` is a log whose length and last zxid the caller already knows.
-pub fn extended_record(listing: &TimelineFiles, open_log: Option<(&Path, LogRecord)>) -> io::Result<TimelineRecord> {
+pub(crate) fn extended_record(
+    listing: &TimelineFiles,
+    open_log: Option<(&Path, LogRecord)>,
+) -> io::Result<TimelineRecord> {
     let mut record = listing.record.clone().unwrap_or_default();
     for snapshot in listing.snapshots.iter().filter(|snapshot| snapshot.record.is_none()) {
         record.snapshots.insert(file_name(&snapshot.path), snapshot.measure()?);
@@ -394,7 +397,7 @@ fn last_zxid(path: &Path) -> io::Result<u64> {
 
 /// Creates the marker that shows that a timeline is in the manifest. If it had no marker, also restricts its files to
 /// their owner.
-pub fn mark_recorded(listing: &TimelineFiles) -> io::Result<()> {
+pub(crate) fn mark_recorded(listing: &TimelineFiles) -> io::Result<()> {
     let marker = listing.dir.join(manifest::MARKER);
     if marker.exists() || !listing.dir.exists() {
         return Ok(());

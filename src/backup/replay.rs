@@ -22,7 +22,7 @@ use crate::manifest::SnapshotRecord;
 const UNKNOWN_SESSION_TIMEOUT_MS: i32 = 40_000;
 
 /// A tree, and the position in the log from which the replay continues.
-pub struct Replay<'l> {
+pub(crate) struct Replay<'l> {
     pub tree: Tree,
     pub snapshot: PathBuf,
     /// The last transaction that was applied and passed its check.
@@ -46,7 +46,7 @@ pub struct Replay<'l> {
 
 impl<'l> Replay<'l> {
     /// Loads a snapshot of a timeline.
-    pub fn load(
+    pub(crate) fn load(
         listing: &'l TimelineFiles,
         snapshot: &BackupFile<SnapshotRecord>,
         options: TreeOptions,
@@ -89,17 +89,21 @@ impl<'l> Replay<'l> {
     }
 
     /// Also reads the logs that come before the snapshot. Must be called before the first [`advance`](Replay::advance).
-    pub fn include_earlier_logs(&mut self) {
+    pub(crate) fn include_earlier_logs(&mut self) {
         self.reader = LogReader::from_file(self.listing, 0, self.reached);
     }
 
     /// Applies the transactions up to `upto`. Returns false if the log ends before that.
-    pub fn advance(&mut self, upto: Zxid) -> Result<bool, DamagedFile> {
+    pub(crate) fn advance(&mut self, upto: Zxid) -> Result<bool, DamagedFile> {
         self.advance_with(upto, |_, _| {})
     }
 
     /// Like [`advance`](Replay::advance). Calls `observe` with each transaction, and the tree before it.
-    pub fn advance_with(&mut self, upto: Zxid, mut observe: impl FnMut(&Tree, &Txn)) -> Result<bool, DamagedFile> {
+    pub(crate) fn advance_with(
+        &mut self,
+        upto: Zxid,
+        mut observe: impl FnMut(&Tree, &Txn),
+    ) -> Result<bool, DamagedFile> {
         while self.reached < upto {
             let next = match self.peeked.take() {
                 Some(txn) => Some(txn),
@@ -152,7 +156,7 @@ impl<'l> Replay<'l> {
     }
 
     /// Returns the warnings that an operator should see about the tree in its current state.
-    pub fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let snapshot = self.snapshot.display();
         let mut warnings = Vec::new();
         if let Some(until) = self.fuzzy_until {
@@ -180,7 +184,7 @@ impl<'l> Replay<'l> {
 
     /// Adds the sessions that own ephemeral znodes but are not in the tree. ZooKeeper writes sessions before znodes, so
     /// a fuzzy snapshot can lack them, and their znodes would never expire.
-    pub fn add_missing_sessions(&mut self) {
+    pub(crate) fn add_missing_sessions(&mut self) {
         let known: HashSet<SessionId> = self.tree.sessions().map(|(session, _)| session).collect();
         let owners = self.tree.ephemeral_owners().map(|(session, _)| session);
         let missing: Vec<SessionId> = owners.filter(|session| !known.contains(session)).collect();

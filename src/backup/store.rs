@@ -51,7 +51,7 @@ impl BackupStore {
     ///
     /// # Errors
     /// The leftover files cannot be removed.
-    pub fn clear_receiving(&self) -> io::Result<PathBuf> {
+    pub(crate) fn clear_receiving(&self) -> io::Result<PathBuf> {
         clear_receiving(&self.dir)
     }
 
@@ -59,7 +59,7 @@ impl BackupStore {
     ///
     /// # Errors
     /// The directory cannot be read or changed. The timeline then keeps its temporary name.
-    pub fn rename_received(&self, received: &Path) -> io::Result<PathBuf> {
+    pub(crate) fn rename_received(&self, received: &Path) -> io::Result<PathBuf> {
         let manifest = Manifest::read(&self.dir).map_err(io::Error::other)?.unwrap_or_default();
         let newest_recorded = manifest.0.keys().next_back().and_then(|name| manifest::begun_ms(name));
         let newest_on_disk = self.newest()?.map(|timeline| timeline.begun_ms);

@@ -26,7 +26,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// A timeline that is open for writing.
-pub struct Timeline {
+pub(crate) struct Timeline {
     /// The subdirectory that holds the files.
     dir: PathBuf,
     /// The zxid of the last snapshot.
@@ -46,7 +46,7 @@ struct Tail {
 
 /// A transaction as it is stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TimelineEntry {
+pub(crate) struct TimelineEntry {
     /// The transaction's zxid.
     pub zxid: Zxid,
     /// The transaction's time, in ms since 1970.
@@ -69,7 +69,10 @@ fn invalid_data(message: impl Into<String>) -> io::Error {
 ///
 /// # Errors
 /// An entry is damaged, or `visit` fails.
-pub fn entries(source: impl Read, mut visit: impl FnMut(TimelineEntry) -> io::Result<()>) -> io::Result<(u64, bool)> {
+pub(crate) fn entries(
+    source: impl Read,
+    mut visit: impl FnMut(TimelineEntry) -> io::Result<()>,
+) -> io::Result<(u64, bool)> {
     let mut log = match LogFile::open(source) {
         Err(FileError::Truncated) => {
             // Even the header is incomplete, so the file is torn at its start.
@@ -98,7 +101,7 @@ pub fn entries(source: impl Read, mut visit: impl FnMut(TimelineEntry) -> io::Re
 ///
 /// # Errors
 /// The directory cannot be read.
-pub fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+pub(crate) fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     files(dir, LOG)
 }
 
@@ -106,7 +109,7 @@ pub fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 ///
 /// # Errors
 /// The directory cannot be read.
-pub fn snapshots(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+pub(crate) fn snapshots(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     files(dir, SNAPSHOT)
 }
 
@@ -114,7 +117,7 @@ pub fn snapshots(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 ///
 /// # Errors
 /// It cannot be opened.
-pub fn buffered(path: &Path) -> io::Result<BufReader<File>> {
+pub(crate) fn buffered(path: &Path) -> io::Result<BufReader<File>> {
     Ok(BufReader::with_capacity(BUFFER_BYTES, File::open(path)?))
 }
 
@@ -138,7 +141,7 @@ impl Timeline {
     ///
     /// # Errors
     /// The snapshot cannot be fetched or written.
-    pub async fn begin<E: From<io::Error>>(
+    pub(crate) async fn begin<E: From<io::Error>>(
         dir: &Path,
         fetch: impl AsyncFnOnce(&mut File) -> Result<Zxid, E>,
     ) -> Result<Timeline, E> {
@@ -158,7 +161,7 @@ impl Timeline {
     ///
     /// # Errors
     /// The log is damaged, or cannot be read.
-    pub fn open(dir: &Path) -> io::Result<Timeline> {
+    pub(crate) fn open(dir: &Path) -> io::Result<Timeline> {
         let dir = dir.join(VERSION_DIR);
         // Remove what an interrupted transfer has left. Usually there is no such file.
         let _ = fs::remove_file(dir.join(RECEIVING));
@@ -186,7 +189,7 @@ impl Timeline {
 
     /// Updates the timeline's path after its directory was renamed to `dir`.
     #[must_use]
-    pub fn moved(mut self, dir: &Path) -> Timeline {
+    pub(crate) fn moved(mut self, dir: &Path) -> Timeline {
         self.dir = dir.join(VERSION_DIR);
         if let Some(tail) = &mut self.tail {
             tail.path = self.dir.join(tail.path.file_name().unwrap_or_default());
@@ -195,7 +198,7 @@ impl Timeline {
     }
 
     /// Returns the last transaction in the log.
-    pub fn last(&self) -> Option<&TimelineEntry> {
+    pub(crate) fn last(&self) -> Option<&TimelineEntry> {
         self.tail.as_ref().map(|tail| &tail.last)
     }
 
@@ -229,12 +232,12 @@ impl Timeline {
     }
 
     /// Returns the zxid of the last state.
-    pub fn end(&self) -> Zxid {
+    pub(crate) fn end(&self) -> Zxid {
         self.last().map_or(Zxid::ZERO, |last| last.zxid).max(self.snapshot)
     }
 
     /// Returns the zxid of the last snapshot.
-    pub fn snapshot(&self) -> Zxid {
+    pub(crate) fn snapshot(&self) -> Zxid {
         self.snapshot
     }
 
@@ -247,7 +250,7 @@ impl Timeline {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn snapshot_written(&self) -> io::Result<Option<SystemTime>> {
+    pub(crate) fn snapshot_written(&self) -> io::Result<Option<SystemTime>> {
         match snapshots(&self.dir)?.last() {
             Some((_, path)) => Ok(Some(fs::metadata(path)?.modified()?)),
             None => Ok(None),
@@ -258,7 +261,7 @@ impl Timeline {
     ///
     /// # Errors
     /// The snapshot cannot be fetched or written. The timeline is unchanged.
-    pub async fn add_snapshot<E: From<io::Error>>(
+    pub(crate) async fn add_snapshot<E: From<io::Error>>(
         &mut self,
         fetch: impl AsyncFnOnce(&mut File) -> Result<Zxid, E>,
     ) -> Result<Zxid, E> {
@@ -271,7 +274,7 @@ impl Timeline {
     ///
     /// # Errors
     /// The file is damaged, or cannot be written. The log is unchanged.
-    pub fn append(&mut self, file: &[u8]) -> io::Result<u64> {
+    pub(crate) fn append(&mut self, file: &[u8]) -> io::Result<u64> {
         let last = self.last().map_or(Zxid::ZERO, |last| last.zxid);
         let mut first = None;
         let mut newest = None;

@@ -12,14 +12,14 @@ const CHECKSUM_LEN: usize = 8;
 /// The byte that follows each entry.
 const END_MARKER: u8 = b'B';
 /// The bytes that the log adds to each transaction: the head and the end marker.
-pub const ENTRY_OVERHEAD: usize = ENTRY_HEAD_LEN + 1;
+pub(crate) const ENTRY_OVERHEAD: usize = ENTRY_HEAD_LEN + 1;
 
 /// Upper bound on the length of an entry. A longer remainder of a file cannot be a torn write.
 const TORN_LEN_MAX: u64 = 128 << 20;
 
 /// Whether the caller can tell how long a log file should be, as it can from a manifest record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum ExpectedLen {
+pub(crate) enum ExpectedLen {
     Known,
     Unknown,
 }
@@ -28,7 +28,7 @@ pub enum ExpectedLen {
 ///
 /// An entry with a damaged length field also appears to extend beyond the file, but complete entries follow it. If the
 /// expected length of the file is unknown, the bytes are therefore searched for such entries.
-pub fn is_torn_write(path: &Path, end: u64, len: u64, expected_len: ExpectedLen) -> io::Result<bool> {
+pub(crate) fn is_torn_write(path: &Path, end: u64, len: u64, expected_len: ExpectedLen) -> io::Result<bool> {
     if len - end > TORN_LEN_MAX {
         return Ok(false);
     }

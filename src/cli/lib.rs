@@ -12,11 +12,11 @@
 
 pub mod control;
 mod copier;
-pub mod failure;
+mod failure;
 pub mod member_list;
 pub mod member_survey;
 pub mod operations;
-pub mod options;
+mod options;
 mod overlap;
 mod reading;
 pub mod records;
@@ -28,4 +28,4 @@ mod staged_acl;
 pub mod table;
 pub mod walk;
 mod watch_flag;
-pub mod words;
+mod words;

@@ -92,7 +92,7 @@ pub(super) struct CopiedZnode {
 impl CopiedZnode {
     /// Converts a visited znode like [`ZnodeRecord::from_visit`], and adds its counters. `from` is the root of the
     /// walk.
-    pub fn from_visit(from: &ZnodeLocation, visit: Visit) -> Result<Option<CopiedZnode>, CliError> {
+    pub(crate) fn from_visit(from: &ZnodeLocation, visit: Visit) -> Result<Option<CopiedZnode>, CliError> {
         let next_sequence = next_sequence(from, &visit);
         let children = visit.child_count();
         let record = ZnodeRecord::from_visit(visit)?;
@@ -109,7 +109,7 @@ impl ZnodeRecord {
     ///
     /// # Errors
     /// The server has masked part of the ACL.
-    pub fn from_visit(mut visit: Visit) -> Result<Option<ZnodeRecord>, CliError> {
+    pub(crate) fn from_visit(mut visit: Visit) -> Result<Option<ZnodeRecord>, CliError> {
         if let Owner::Session(_) = visit.owner() {
             return Ok(None);
         }

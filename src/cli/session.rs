@@ -56,7 +56,7 @@ pub struct ZnodeLocation {
 
 impl ZnodeLocation {
     /// Converts a client error, and rewrites its path as the user would type it.
-    pub fn map_error(&self, error: ClientError) -> CliError {
+    pub(crate) fn map_error(&self, error: ClientError) -> CliError {
         match error {
             ClientError::Refused { code, path } => {
                 let below = path.strip_prefix(&*self.path).unwrap_or(&path);
@@ -236,7 +236,7 @@ impl Cli {
     }
 
     /// Converts an absolute path to the one that the user sees, by removing the chroot.
-    pub fn strip_chroot<'p>(&self, path: &'p str) -> &'p str {
+    pub(crate) fn strip_chroot<'p>(&self, path: &'p str) -> &'p str {
         match path.strip_prefix(&*self.target.chroot) {
             Some("") => "/",
             Some(below) => below,
@@ -245,7 +245,7 @@ impl Cli {
     }
 
     /// Converts a client error, and removes the chroot from its path.
-    pub fn map_error(&self, error: ClientError) -> CliError {
+    pub(crate) fn map_error(&self, error: ClientError) -> CliError {
         match error {
             ClientError::Refused { code, path } => CliError::refused(code, self.strip_chroot(&path)),
             error => CliError::client(error),
@@ -280,7 +280,7 @@ impl Cli {
     }
 
     /// Returns the location of an absolute path on the current ensemble. `text` is how the user typed it.
-    pub fn local_location(&self, path: &str, text: &str) -> ZnodeLocation {
+    pub(crate) fn local_location(&self, path: &str, text: &str) -> ZnodeLocation {
         let path = path.trim_end_matches('/').to_owned();
         ZnodeLocation {
             client: self.client.clone(),
@@ -310,7 +310,7 @@ impl Cli {
 }
 
 /// Returns the JSON key and value for znode data: `data` for UTF-8 text or null, and `base64` otherwise.
-pub fn data_json(data: Option<&[u8]>) -> (&'static str, Value) {
+pub(crate) fn data_json(data: Option<&[u8]>) -> (&'static str, Value) {
     let Some(data) = data else {
         return ("data", Value::Null);
     };

@@ -13,7 +13,7 @@ use tree::acl::{letters, perms};
 /// Maximum number of bytes of a value that the interactive shell shows.
 pub(super) const SCREEN_BYTES: usize = 8 << 10;
 /// Maximum number of names in a list, or of characters in a `grep` line, that the interactive shell shows.
-pub const SCREEN_NAMES: usize = 1_000;
+pub(crate) const SCREEN_NAMES: usize = 1_000;
 /// Bytes per line of a hex dump.
 const DUMP_WIDTH: usize = 16;
 
@@ -34,7 +34,7 @@ pub fn base64(data: &[u8]) -> String {
 }
 
 /// Decodes base64. Returns `None` if `text` is invalid.
-pub fn from_base64(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn from_base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }
 
@@ -65,7 +65,7 @@ fn escape_controls(text: &str, escape: fn(u32) -> String) -> Cow<'_, str> {
 }
 
 /// Formats the first `len_max` bytes of a value for a terminal: text unchanged, and binary data as a hex dump.
-pub fn format_for_terminal(data: &[u8], len_max: usize) -> String {
+pub(crate) fn format_for_terminal(data: &[u8], len_max: usize) -> String {
     let is_truncated = data.len() > len_max;
     let visible = &data[..data.len().min(len_max)];
     let text = match str::from_utf8(visible) {
@@ -93,7 +93,7 @@ fn is_unprintable(character: char) -> bool {
 }
 
 /// Formats `data` as a hex dump with an ASCII column.
-pub fn hex_dump(data: &[u8]) -> String {
+pub(crate) fn hex_dump(data: &[u8]) -> String {
     let rule = "+--------+-------------------------------------------------+----------------+";
     let mut out = "         +-------------------------------------------------+\n         |".to_owned();
     for column in 0..DUMP_WIDTH {
@@ -117,7 +117,7 @@ fn ascii_or_dot(byte: u8) -> char {
 }
 
 /// Formats a stat with one field per line.
-pub fn stat_text(stat: &Stat) -> String {
+pub(crate) fn stat_text(stat: &Stat) -> String {
     format!(
         "cZxid = {:#x}\nctime = {}\nmZxid = {:#x}\nmtime = {}\npZxid = {:#x}\ncversion = {}\ndataVersion = {}\n\
          aclVersion = {}\nephemeralOwner = {:#x}\ndataLength = {}\nnumChildren = {}",

@@ -189,7 +189,7 @@ impl Walk {
 
     /// Visits only the first `children` children of each znode, provided that one page holds them.
     #[must_use]
-    pub fn at_most(mut self, children: usize) -> Walk {
+    pub(crate) fn at_most(mut self, children: usize) -> Walk {
         self.children_max = children;
         self
     }

@@ -23,7 +23,7 @@ impl From<Box<str>> for Chroot {
 
 impl Chroot {
     /// Returns the absolute path of `path`.
-    pub fn absolute<'p>(&self, path: &'p str) -> Cow<'p, str> {
+    pub(crate) fn absolute<'p>(&self, path: &'p str) -> Cow<'p, str> {
         let is_malformed = !path.starts_with('/') || path.starts_with("//");
         if self.root.is_empty() || is_malformed {
             path.into()
@@ -35,7 +35,7 @@ impl Chroot {
     }
 
     /// Returns the path that the user sees, or `None` if `absolute` is outside the chroot.
-    pub fn relative<'p>(&self, absolute: &'p str) -> Option<&'p str> {
+    pub(crate) fn relative<'p>(&self, absolute: &'p str) -> Option<&'p str> {
         match absolute.strip_prefix(&*self.root)? {
             "" => Some("/"),
             below => below.starts_with('/').then_some(below),
@@ -43,7 +43,7 @@ impl Chroot {
     }
 
     /// Returns `request` with absolute paths.
-    pub fn apply<'r, 'a>(&self, request: &'r Request<'a>) -> Cow<'r, Request<'a>> {
+    pub(crate) fn apply<'r, 'a>(&self, request: &'r Request<'a>) -> Cow<'r, Request<'a>> {
         if self.root.is_empty() {
             return Cow::Borrowed(request);
         }

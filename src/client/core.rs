@@ -24,7 +24,7 @@
 mod authentication;
 mod control;
 mod extensions;
-pub mod frames;
+pub(crate) mod frames;
 mod handshake;
 mod lease;
 mod messages;

@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 128 << 10;
 
 /// The kind of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WatchKind {
+pub(crate) enum WatchKind {
     /// A one-time data watch, set by getData, or by exists on an existing znode.
     Data,
     /// A one-time watch for creation, set by exists on a missing znode.
@@ -39,7 +39,7 @@ impl WatchKind {
     ];
 
     /// Returns the kinds that a removeWatches watcher type selects.
-    pub fn of_type(watcher_type: i32) -> &'static [WatchKind] {
+    pub(crate) fn of_type(watcher_type: i32) -> &'static [WatchKind] {
         match WatcherType::from_wire(watcher_type) {
             Some(WatcherType::Children) => &[WatchKind::Child],
             Some(WatcherType::Data) => &[WatchKind::Data, WatchKind::Exist],
@@ -86,18 +86,18 @@ type Batch<'a> = [Vec<Option<Cow<'a, str>>>; WatchKind::ALL.len()];
 
 /// The watched paths of one session, by kind.
 #[derive(Clone, Debug, Default)]
-pub struct Watches {
+pub(crate) struct Watches {
     by_kind: BTreeMap<WatchKind, BTreeSet<Box<str>>>,
 }
 
 impl Watches {
     /// Records a watch that the server has set.
-    pub fn add(&mut self, kind: WatchKind, path: &str) {
+    pub(crate) fn add(&mut self, kind: WatchKind, path: &str) {
         self.by_kind.entry(kind).or_default().insert(path.into());
     }
 
     /// Forgets a watch that the server has removed.
-    pub fn remove(&mut self, kind: WatchKind, path: &str) {
+    pub(crate) fn remove(&mut self, kind: WatchKind, path: &str) {
         self.by_kind.entry(kind).or_default().remove(path);
     }
 
@@ -109,7 +109,7 @@ impl Watches {
     }
 
     /// Removes the one-time watches that a notification fires, and returns its kind of change.
-    pub fn on_event(&mut self, event: &WatcherEvent<'_>) -> Option<Change> {
+    pub(crate) fn on_event(&mut self, event: &WatcherEvent<'_>) -> Option<Change> {
         let change = Change::from_wire(event.event)?;
         for kind in change.fired_kinds() {
             self.remove(*kind, &event.path);
@@ -118,7 +118,7 @@ impl Watches {
     }
 
     /// Forgets all watches, because the session has ended.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.by_kind.clear();
     }
 
@@ -126,7 +126,7 @@ impl Watches {
     /// `last_zxid_seen`.
     ///
     /// `setWatches2` is used only for persistent watches, because servers before 3.6 support neither.
-    pub fn requests(&self, last_zxid_seen: i64) -> Vec<Request<'_>> {
+    pub(crate) fn requests(&self, last_zxid_seen: i64) -> Vec<Request<'_>> {
         let mut batches: Vec<Batch<'_>> = Vec::new();
         // Begin as if a batch were full, so that the first path starts one.
         let mut len = BATCH_BYTES;

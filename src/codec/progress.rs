@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A file reader that periodically logs its progress.
-pub struct ProgressReader {
+pub(crate) struct ProgressReader {
     file: File,
     path: PathBuf,
     len: u64,
@@ -22,7 +22,7 @@ impl ProgressReader {
     ///
     /// # Errors
     /// If the file cannot be opened.
-    pub fn open(path: &Path) -> io::Result<ProgressReader> {
+    pub(crate) fn open(path: &Path) -> io::Result<ProgressReader> {
         let file = File::open(path)?;
         Ok(ProgressReader {
             len: file.metadata()?.len(),

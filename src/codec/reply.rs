@@ -53,7 +53,7 @@ pub fn encode_acl(list: &[Acl], writer: &mut Writer<'_>) {
 }
 
 /// Appends one ACL entry, for callers that mask some of the entries.
-pub fn encode_acl_entry(perms: i32, scheme: &str, id: &str, writer: &mut Writer<'_>) {
+pub(crate) fn encode_acl_entry(perms: i32, scheme: &str, id: &str, writer: &mut Writer<'_>) {
     writer.i32(perms);
     writer.string(Some(scheme));
     writer.string(Some(id));

@@ -28,7 +28,7 @@ use crate::reply::encode_acl;
 use crate::txn::decode_acl;
 
 /// The key of [`AclList::open`], which needs no table entry. Used for the built-in nodes and for ZooKeeper's null list.
-pub const ACL_KEY_OPEN: i64 = -1;
+pub(crate) const ACL_KEY_OPEN: i64 = -1;
 
 /// The signature that follows the body in a stream, encoded as a ustring.
 const SIGNATURE: &[u8] = b"\0\0\0\x0aBenWasHere";

@@ -2,12 +2,12 @@
 //!
 //! All but `backup` and `verify` work on the directories of a stopped server, which `offline` prepares.
 
-pub mod backup;
-pub mod detach;
-pub mod export;
-pub mod import;
+pub(crate) mod backup;
+pub(crate) mod detach;
+pub(crate) mod export;
+pub(crate) mod import;
 mod offline;
-pub mod recover;
-pub mod repair;
-pub mod restore;
-pub mod verify;
+pub(crate) mod recover;
+pub(crate) mod repair;
+pub(crate) mod restore;
+pub(crate) mod verify;

@@ -1,5 +1,5 @@
 //! The subcommands that measure and diagnose a host or an ensemble.
 
-pub mod bench;
-pub mod doctor;
-pub mod tune;
+pub(crate) mod bench;
+pub(crate) mod doctor;
+pub(crate) mod tune;

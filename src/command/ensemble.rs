@@ -3,8 +3,8 @@
 //! `status`, `reconfig` and `transfer_leader` use the client port. `drain` and `rebalance` use the `admin_port`.
 
 mod admin_port;
-pub mod drain;
-pub mod rebalance;
-pub mod reconfig;
-pub mod status;
-pub mod transfer_leader;
+pub(crate) mod drain;
+pub(crate) mod rebalance;
+pub(crate) mod reconfig;
+pub(crate) mod status;
+pub(crate) mod transfer_leader;

@@ -84,7 +84,7 @@ impl From<&str> for CommandError {
 }
 
 /// Prints the error, if there is one, and returns the exit code.
-pub fn report_exit(outcome: Result<ExitCode, CommandError>) -> ExitCode {
+pub(crate) fn report_exit(outcome: Result<ExitCode, CommandError>) -> ExitCode {
     match outcome {
         Ok(exit) => exit,
         Err(CommandError { code: Some(code), text }) => fail(code, text),

@@ -41,7 +41,7 @@ const NAME_WIDTH: usize = 17;
 const ABOUT_WIDTH: usize = 61;
 
 /// Replaces the list of commands in the help of `root`.
-pub fn group_commands(root: Command) -> Command {
+pub(crate) fn group_commands(root: Command) -> Command {
     let header = root.get_styles().get_header();
     let literal = root.get_styles().get_literal();
     let line_break = format!("\n  {:NAME_WIDTH$}", "");

@@ -163,7 +163,7 @@ impl Job<'_> {
     }
 
     /// Returns whether a signal has asked this process to exit, in which case no further command may start.
-    pub fn is_signalled(&self) -> bool {
+    pub(crate) fn is_signalled(&self) -> bool {
         self.is_signalled
     }
 
@@ -193,7 +193,7 @@ impl Job<'_> {
     }
 
     /// Waits for `acquisition`, which may take any time. Only an outage counts towards the timeout.
-    pub async fn wait_while_reachable(
+    pub(crate) async fn wait_while_reachable(
         &mut self,
         acquisition: impl Future<Output = Result<(), ClientError>>,
     ) -> Result<(), CommandError> {
@@ -255,7 +255,7 @@ impl Job<'_> {
 
     /// Runs a command while this session holds `held`, and waits until the whole job has ended. `description` names
     /// `held` in messages.
-    pub async fn command_while(
+    pub(crate) async fn command_while(
         &mut self,
         command: &[String],
         held: &Ephemerals,
@@ -338,7 +338,7 @@ impl Job<'_> {
 
     /// Like [`command`](Job::command), but kills the command and fails after `limit`. `description` names the command
     /// in messages.
-    pub async fn command_within(
+    pub(crate) async fn command_within(
         &mut self,
         command: &[String],
         input: CommandInput,
@@ -370,7 +370,7 @@ impl Job<'_> {
     ///
     /// The command starts once the znode at `awaited` exists. If no server responds, it starts anyway after a timeout,
     /// because it does not depend on the znode.
-    pub async fn command_beside(
+    pub(crate) async fn command_beside(
         &mut self,
         command: &[String],
         awaited: Option<&str>,
@@ -470,7 +470,7 @@ impl Job<'_> {
     }
 
     /// Runs `work`. If a signal arrives first, returns the corresponding exit code as the error.
-    pub async fn until_signalled<T>(&mut self, work: impl Future<Output = T>) -> Result<T, u8> {
+    pub(crate) async fn until_signalled<T>(&mut self, work: impl Future<Output = T>) -> Result<T, u8> {
         let signalled = async {
             let signal = self.next_signal().await;
             Err(to_exit_code(SIGNALLED + signal))

@@ -4,11 +4,11 @@
 //! uses admin ports selects its servers with `targets`, and one that reads a configuration accepts `defines`.
 
 mod acl_check;
-pub mod client;
-pub mod credentials;
-pub mod defines;
-pub mod migrate;
-pub mod recipe;
-pub mod targets;
-pub mod tls;
-pub mod tls_scope;
+pub(crate) mod client;
+pub(crate) mod credentials;
+pub(crate) mod defines;
+pub(crate) mod migrate;
+pub(crate) mod recipe;
+pub(crate) mod targets;
+pub(crate) mod tls;
+pub(crate) mod tls_scope;

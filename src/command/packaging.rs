@@ -1,5 +1,5 @@
 //! The subcommands that generate shell completions, man pages and service files.
 
-pub mod completions;
+pub(crate) mod completions;
 mod manual;
-pub mod package_files;
+pub(crate) mod package_files;

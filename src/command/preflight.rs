@@ -19,7 +19,7 @@ use tuning::{Driver, Plan, preferred_drivers};
 use crate::exit::Exit;
 
 /// Returns what a server with this configuration and plan requires from the host.
-pub fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
+pub(crate) fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
     let local = &config.local;
     let paths = DataPaths::new(config);
     let directory = |configured: &PathBuf, own| host::Directory {
@@ -44,14 +44,14 @@ pub fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
 }
 
 /// Returns the requirements that the host does not meet.
-pub fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
+pub(crate) fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
     let mut findings = host::check(&host_requirements(config, plan));
     findings.dedup();
     findings
 }
 
 /// Returns the exit code if any of the findings prevents the server from starting.
-pub fn exit_for(findings: &[Finding]) -> Option<Exit> {
+pub(crate) fn exit_for(findings: &[Finding]) -> Option<Exit> {
     let fatal: Vec<&Finding> = findings
         .iter()
         .filter(|finding| finding.severity == Severity::Fatal)
@@ -82,7 +82,7 @@ pub fn inspect(config: &Config) -> Result<(), RunError> {
 ///
 /// # Errors
 /// An error that is not permanent.
-pub fn check_directories_respond(config: &Config) -> Result<(), RunError> {
+pub(crate) fn check_directories_respond(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     for base in [&paths.base, &paths.log_base] {
         let Err(source) = base.metadata() else { continue };
@@ -98,7 +98,7 @@ pub fn check_directories_respond(config: &Config) -> Result<(), RunError> {
 ///
 /// # Errors
 /// The same error as when the server starts.
-pub fn check_audit_file(config: &Config) -> Result<(), RunError> {
+pub(crate) fn check_audit_file(config: &Config) -> Result<(), RunError> {
     let Some(file) = config.local.audit.as_ref().and_then(|audit| audit.file.as_ref()) else {
         return Ok(());
     };
@@ -114,7 +114,7 @@ pub fn check_audit_file(config: &Config) -> Result<(), RunError> {
 }
 
 /// Returns the exit status for a server that failed to start, or stopped with an error.
-pub fn exit_for_error(error: &RunError) -> Exit {
+pub(crate) fn exit_for_error(error: &RunError) -> Exit {
     match error {
         RunError::DataDirectory(_) => Exit::DataDirectory,
         _ => Exit::Unexpected,

@@ -1,6 +1,6 @@
 //! The subcommands that run servers, or check whether one could run.
 
-pub mod check_config;
-pub mod dev;
-pub mod proxy;
-pub mod server;
+pub(crate) mod check_config;
+pub(crate) mod dev;
+pub(crate) mod proxy;
+pub(crate) mod server;

@@ -12,7 +12,7 @@ use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 /// A process that is terminated by a signal exits with this value plus the signal number.
-pub const SIGNALLED: i32 = 128;
+pub(crate) const SIGNALLED: i32 = 128;
 /// How long a command may continue its output after a signal. If a write to stdout is in progress at the end of that
 /// time, it gets the same time again before the process is terminated.
 const OUTPUT_GRACE: Duration = Duration::from_secs(2);

@@ -3,18 +3,18 @@
 //! `input` and `line_stream` read the items and values that the recipes send. `change` names what their `watch`
 //! subcommands print, and `json` adds data to their JSON output.
 
-pub mod barrier;
+pub(crate) mod barrier;
 mod change;
-pub mod cli;
-pub mod config;
-pub mod counter;
-pub mod discover;
-pub mod elect;
-pub mod group;
-pub mod input;
+pub(crate) mod cli;
+pub(crate) mod config;
+pub(crate) mod counter;
+pub(crate) mod discover;
+pub(crate) mod elect;
+pub(crate) mod group;
+pub(crate) mod input;
 mod json;
 mod line_stream;
-pub mod lock;
-pub mod queue;
-pub mod semaphore;
-pub mod topic;
+pub(crate) mod lock;
+pub(crate) mod queue;
+pub(crate) mod semaphore;
+pub(crate) mod topic;

@@ -246,7 +246,7 @@ impl Key {
     }
 
     /// Returns whether the name is a wildcard for a family of names.
-    pub fn is_family(&self) -> bool {
+    pub(crate) fn is_family(&self) -> bool {
         self.name.ends_with('*')
     }
 

@@ -33,12 +33,12 @@ pub(super) struct ServerLine {
 
 impl ServerLine {
     /// Creates a diagnostic about this line.
-    pub fn diagnostic(&self, text: &str) -> ConfigDiagnostic {
+    pub(crate) fn diagnostic(&self, text: &str) -> ConfigDiagnostic {
         ConfigDiagnostic::new(&self.origin, &format!("server.{}", self.member.sid.to_u64()), text)
     }
 
     /// Returns the member's role, as `peerType` names it.
-    pub fn peer_type(&self) -> &'static str {
+    pub(crate) fn peer_type(&self) -> &'static str {
         if self.member.is_observer {
             "observer"
         } else {

@@ -84,7 +84,7 @@ struct Resolved {
 
 impl Settings {
     /// Adds a server list line from the dynamicConfigFile.
-    pub fn add_server_list_line(&mut self, name: &str, text: &str, origin: Origin) {
+    pub(crate) fn add_server_list_line(&mut self, name: &str, text: &str, origin: Origin) {
         let setting = Setting {
             text: text.to_owned(),
             value: Value::Text(text.into()),
@@ -94,7 +94,7 @@ impl Settings {
     }
 
     /// Sets `name` to a value that the line at `origin` implies.
-    pub fn set_implied(&mut self, name: &str, value: Value, origin: &Origin) {
+    pub(crate) fn set_implied(&mut self, name: &str, value: Value, origin: &Origin) {
         let setting = Setting {
             text: value.to_string(),
             value,
@@ -153,7 +153,7 @@ impl Settings {
     }
 
     /// Returns an optional integer setting, whose key's range must fit in `T`. `auto` gives `None`.
-    pub fn int_if_set<T: TryFrom<i64>>(&self, name: &str) -> Option<T> {
+    pub(crate) fn int_if_set<T: TryFrom<i64>>(&self, name: &str) -> Option<T> {
         match self.value(name)? {
             Value::Int(number) => Some(narrow(name, number)),
             Value::Text(text) if &*text == "auto" => None,
@@ -172,7 +172,7 @@ impl Settings {
     }
 
     /// Like [`int_if_set`](Settings::int_if_set), but also returns `None` for zero or less.
-    pub fn int_over_zero<T: TryFrom<i64>>(&self, name: &str) -> Option<T> {
+    pub(crate) fn int_over_zero<T: TryFrom<i64>>(&self, name: &str) -> Option<T> {
         let number: i64 = self.int_if_set(name)?;
         (number > 0).then(|| narrow(name, number))
     }
@@ -194,7 +194,7 @@ impl Settings {
     }
 
     /// Returns an optional text setting.
-    pub fn text_if_set(&self, name: &str) -> Option<Box<str>> {
+    pub(crate) fn text_if_set(&self, name: &str) -> Option<Box<str>> {
         match self.value(name)? {
             Value::Text(text) => Some(text),
             other => unreachable!("{name} is a text, not {other:?}"),
@@ -207,7 +207,7 @@ impl Settings {
     }
 
     /// Returns the value to display for a setting, and its origin.
-    pub fn display_value(&self, key: &Key, name: &str) -> Option<(String, Origin)> {
+    pub(crate) fn display_value(&self, key: &Key, name: &str) -> Option<(String, Origin)> {
         if let Some(resolved) = self.resolved.get(name) {
             let origin = resolved.origin.clone().unwrap_or_else(|| self.origin(name));
             return Some((resolved.text.clone(), origin));
@@ -245,7 +245,7 @@ impl Settings {
     }
 
     /// Like `resolve`, for a value that comes from another line.
-    pub fn resolve_from(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
+    pub(crate) fn resolve_from(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
         let resolved = Resolved {
             text: value.to_string(),
             origin: Some(origin),
@@ -270,7 +270,7 @@ impl Settings {
     }
 
     /// Runs `check`, and returns the problems that it finds instead of recording them.
-    pub fn catch_problems<T>(&mut self, check: impl FnOnce(&mut Settings) -> T) -> (T, Vec<ConfigDiagnostic>) {
+    pub(crate) fn catch_problems<T>(&mut self, check: impl FnOnce(&mut Settings) -> T) -> (T, Vec<ConfigDiagnostic>) {
         let earlier_count = self.problems.len();
         let result = check(self);
         (result, self.problems.split_off(earlier_count))
@@ -282,12 +282,12 @@ impl Settings {
     }
 
     /// Adds a problem about `name`, located at `origin`.
-    pub fn problem_at(&mut self, origin: &Origin, name: &str, text: impl Into<String>) {
+    pub(crate) fn problem_at(&mut self, origin: &Origin, name: &str, text: impl Into<String>) {
         self.problems.push(ConfigDiagnostic::new(origin, name, text));
     }
 
     /// Adds a warning about `name`, located at `origin`.
-    pub fn warning_at(&mut self, origin: &Origin, name: &str, text: impl Into<String>) {
+    pub(crate) fn warning_at(&mut self, origin: &Origin, name: &str, text: impl Into<String>) {
         self.warnings.push(ConfigDiagnostic::new(origin, name, text));
     }
 }

@@ -98,6 +98,6 @@ impl Host for OsHost {
 }
 
 /// The maximum size of the entries in one response to `ToLog::Read`. A single entry may exceed it.
-pub const READ_MAX_BYTES: usize = 1 << 20;
+pub(crate) const READ_MAX_BYTES: usize = 1 << 20;
 /// The value of [`FixedLimits::short_log_bytes`] in a real server.
 pub(crate) const SHORT_LOG_BYTES: u64 = 4 << 20;

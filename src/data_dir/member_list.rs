@@ -148,7 +148,7 @@ pub fn unless_replaced(
 }
 
 /// Returns the committed list with which a member starts, given the one in its data.
-pub fn in_effect(
+pub(crate) fn in_effect(
     disk: &impl Disk,
     config: &Config,
     membership: &Membership,

@@ -14,19 +14,19 @@
 //! run standalone (`standalone_run`), so it starts with an empty state and fetches the state from a leader.
 
 pub(crate) mod advice;
-pub mod continuity;
+pub(crate) mod continuity;
 pub(crate) mod copy;
 pub(crate) mod damage;
 pub mod data_paths;
 pub(crate) mod dir_check;
-pub mod epochs;
+pub(crate) mod epochs;
 pub(crate) mod foreign;
 pub mod generation;
 pub(crate) mod identity;
 pub mod load;
 pub mod read_ahead;
 pub mod repair;
-pub mod replay;
+pub(crate) mod replay;
 pub(crate) mod stamp;
 pub(crate) mod standalone_run;
 pub(crate) mod zookeeper_files;

@@ -240,7 +240,7 @@ impl<D: Disk> ServerLog<D> {
     ///
     /// # Errors
     /// As `sync`.
-    pub async fn sync_locked(&self, _guard: &MutexGuard<'_>) -> Result<Synced, SyncError> {
+    pub(crate) async fn sync_locked(&self, _guard: &MutexGuard<'_>) -> Result<Synced, SyncError> {
         let before = self.synced.get();
         let log = self.log();
         let appended = self.appended.get();
@@ -352,12 +352,12 @@ impl<D: Disk> ServerLog<D> {
     }
 
     /// Cancels the preparation of a segment, and blocks further ones while the guard is held.
-    pub async fn stop_preparing(&self) -> MutexGuard<'_> {
+    pub(crate) async fn stop_preparing(&self) -> MutexGuard<'_> {
         self.lock_preparing(|| self.cancel_prepare.notify()).await
     }
 
     /// Finishes the preparation of a segment quickly, and blocks further ones while the guard is held.
-    pub async fn finish_preparing(&self) -> MutexGuard<'_> {
+    pub(crate) async fn finish_preparing(&self) -> MutexGuard<'_> {
         self.lock_preparing(|| self.log().hurry()).await
     }
 
@@ -391,7 +391,7 @@ impl<D: Disk> ServerLog<D> {
     }
 
     /// Cancels requested purges, because the snapshot that they relied on is gone or belongs to another log.
-    pub fn cancel_purges(&self) {
+    pub(crate) fn cancel_purges(&self) {
         self.purge_wanted.set(0);
         self.purge_deferred.set(0);
     }

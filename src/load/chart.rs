@@ -100,7 +100,7 @@ pub(super) struct Scales {
 
 impl Scales {
     /// Both axes are linear.
-    pub const LINEAR: Scales = Scales {
+    pub(crate) const LINEAR: Scales = Scales {
         x: Scale::Linear,
         y: Scale::Linear,
     };

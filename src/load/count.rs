@@ -13,7 +13,7 @@ use crate::session::OK;
 use crate::workload::Operation;
 
 /// Returns an empty latency histogram in ns. It covers 1 µs to 10 min with 0.1 % precision.
-pub fn histogram() -> Histogram<u64> {
+pub(crate) fn histogram() -> Histogram<u64> {
     let lowest_ns = 1_000;
     let highest_ns = 600_000_000_000;
     let significant_digits = 3;
@@ -21,7 +21,7 @@ pub fn histogram() -> Histogram<u64> {
 }
 
 /// Records a duration in a histogram, in ns.
-pub fn record(times: &mut Histogram<u64>, time: Duration) {
+pub(crate) fn record(times: &mut Histogram<u64>, time: Duration) {
     times.saturating_record(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
 }
 
@@ -61,7 +61,7 @@ impl Tally {
 }
 
 /// One tally for each `Operation`, indexed by its discriminant.
-pub type Tallies = [Tally; Operation::ALL.len()];
+pub(crate) type Tallies = [Tally; Operation::ALL.len()];
 
 /// The results of one second, for all operations together.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -133,7 +133,7 @@ pub struct Disconnects {
 
 /// What one thread has recorded in one second, which may be a partial one at the end.
 #[derive(Debug)]
-pub struct Interval {
+pub(crate) struct Interval {
     /// Its end, relative to the start of the measurement.
     pub until: Duration,
     /// Its actual length.
@@ -143,7 +143,7 @@ pub struct Interval {
 }
 
 /// Records one thread's results during one measurement.
-pub struct LoadRecorder {
+pub(crate) struct LoadRecorder {
     begin: Instant,
     /// The start of the current second.
     second_begin: Instant,
@@ -159,7 +159,7 @@ pub struct LoadRecorder {
 
 impl LoadRecorder {
     /// Starts a measurement of this many servers at `now`.
-    pub fn begin(now: Instant, servers: usize) -> LoadRecorder {
+    pub(crate) fn begin(now: Instant, servers: usize) -> LoadRecorder {
         LoadRecorder {
             begin: now,
             second_begin: now,
@@ -171,13 +171,13 @@ impl LoadRecorder {
     }
 
     /// Ends the measurement, and returns its last interval.
-    pub fn end(&mut self, now: Instant) -> Interval {
+    pub(crate) fn end(&mut self, now: Instant) -> Interval {
         self.gaps.end(now.saturating_duration_since(self.begin));
         self.on_second(now)
     }
 
     /// Records the reply of `server` to an operation that was scheduled for `due`.
-    pub fn on_answer(&mut self, server: usize, operation: Operation, due: Instant, code: i32, now: Instant) {
+    pub(crate) fn on_answer(&mut self, server: usize, operation: Operation, due: Instant, code: i32, now: Instant) {
         let tally = self.tally(server, operation);
         record(&mut tally.latencies, now.saturating_duration_since(due));
         if code == OK {
@@ -188,18 +188,18 @@ impl LoadRecorder {
     }
 
     /// Records an operation whose connection to `server` was lost.
-    pub fn on_lost(&mut self, server: usize, operation: Operation) {
+    pub(crate) fn on_lost(&mut self, server: usize, operation: Operation) {
         self.tally(server, operation).lost += 1;
     }
 
     /// Records that a session lost its connection at `now`.
-    pub fn on_disconnect(&mut self, now: Instant) {
+    pub(crate) fn on_disconnect(&mut self, now: Instant) {
         let at_s = now.saturating_duration_since(self.begin).as_secs_f64();
         Disconnects { at_s, count: 1 }.add_to(&mut self.disconnects);
     }
 
     /// Completes the current second, and returns its results.
-    pub fn on_second(&mut self, now: Instant) -> Interval {
+    pub(crate) fn on_second(&mut self, now: Instant) -> Interval {
         let mut tallies = Vec::new();
         for (server, operations) in self.current.iter_mut().enumerate() {
             for (operation, tally) in Operation::ALL.into_iter().zip(operations) {

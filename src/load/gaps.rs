@@ -10,7 +10,7 @@ const KEPT_MAX: usize = 256;
 
 /// The longest times without a success, relative to the start of the measurement.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Gaps {
+pub(crate) struct Gaps {
     kept: Vec<Range<Duration>>,
     /// The time of the last success.
     last: Duration,
@@ -20,7 +20,7 @@ pub struct Gaps {
 
 impl Gaps {
     /// Ends the current gap, because an operation has succeeded or the measurement is over.
-    pub fn end(&mut self, at: Duration) {
+    pub(crate) fn end(&mut self, at: Duration) {
         let gap = std::mem::replace(&mut self.last, at)..at;
         if len(&gap) > self.floor {
             self.kept.push(gap);
@@ -31,7 +31,7 @@ impl Gaps {
     }
 
     /// Keeps only the times in which `other` had no success either.
-    pub fn intersect(&mut self, other: &Gaps) {
+    pub(crate) fn intersect(&mut self, other: &Gaps) {
         for own in std::mem::take(&mut self.kept) {
             let others = other.kept.iter().take(2 * KEPT_MAX);
             let common = others.map(|gap| own.start.max(gap.start)..own.end.min(gap.end));
@@ -43,7 +43,7 @@ impl Gaps {
     }
 
     /// Returns the length of the longest gap.
-    pub fn longest(&self) -> Duration {
+    pub(crate) fn longest(&self) -> Duration {
         self.kept.iter().map(len).max().unwrap_or_default()
     }
 

@@ -69,7 +69,7 @@ impl Host {
 
     /// Returns the lowest possible latency of the named operation for a standalone server on this host. Returns `None`
     /// if the operation needs several requests, or needs a disk that was not measured.
-    pub fn floor_us(&self, operation: &str) -> Option<Floor> {
+    pub(crate) fn floor_us(&self, operation: &str) -> Option<Floor> {
         let operation = Operation::ALL.into_iter().find(|known| known.name() == operation)?;
         let [p50, p99] = self.round_trip_us;
         if !operation.waits_for_disk()? {

@@ -14,9 +14,9 @@
 //! therefore cannot hide the requests that it delayed (coordinated omission).
 
 pub mod chart;
-pub mod count;
+mod count;
 pub mod fault;
-pub mod gaps;
+mod gaps;
 pub mod generator;
 pub mod hdr;
 pub mod host;
@@ -29,10 +29,10 @@ pub mod report;
 mod search;
 mod session;
 mod session_pool;
-pub mod tasks;
+mod tasks;
 mod team;
 pub mod template;
-pub mod totals;
+mod totals;
 pub mod tree;
 mod worker;
 pub mod workload;

@@ -46,7 +46,7 @@ pub(crate) struct Meeting {
 
 impl Meeting {
     /// Claims a number, and waits until all generators have.
-    pub async fn join(load: &Load, run: &SharedRun, access: &Access) -> Result<Meeting, LoadError> {
+    pub(crate) async fn join(load: &Load, run: &SharedRun, access: &Access) -> Result<Meeting, LoadError> {
         let mut meeting = Meeting {
             board: Board::open(load, access, &run.name).await?,
             generators: run.generators,
@@ -66,22 +66,22 @@ impl Meeting {
     }
 
     /// Returns this generator's number, from 0.
-    pub fn own_number(&self) -> u32 {
+    pub(crate) fn own_number(&self) -> u32 {
         self.own_number
     }
 
     /// Returns the id that all generators use for the run.
-    pub fn run_id(&self) -> u64 {
+    pub(crate) fn run_id(&self) -> u64 {
         self.run_id
     }
 
     /// Waits until all generators have come this far.
-    pub async fn barrier(&self) -> Result<(), LoadError> {
+    pub(crate) async fn barrier(&self) -> Result<(), LoadError> {
         self.pass_step(&[]).await
     }
 
     /// Returns the sum of this generator's results and those of the others.
-    pub async fn merge(&self, own: MixResult) -> Result<MixResult, LoadError> {
+    pub(crate) async fn merge(&self, own: MixResult) -> Result<MixResult, LoadError> {
         self.pass_step(&results::encode(&own)).await?;
         let mut sum = results::empty(own.mix, own.pace);
         for number in 0..self.generators {
@@ -92,7 +92,7 @@ impl Meeting {
     }
 
     /// Waits until no generator needs this one's notes any more.
-    pub async fn finish(&self) -> Result<(), LoadError> {
+    pub(crate) async fn finish(&self) -> Result<(), LoadError> {
         self.barrier().await?;
         self.is_finishing.set(true);
         // A generator that has left has seen that all have passed the barrier above.
@@ -103,7 +103,7 @@ impl Meeting {
     }
 
     /// Waits until a generator has left too early, or this one is interrupted.
-    pub async fn until_broken(&self) -> LoadError {
+    pub(crate) async fn until_broken(&self) -> LoadError {
         loop {
             sleep(CHECK_INTERVAL).await;
             let step = self.step.get();
@@ -119,7 +119,7 @@ impl Meeting {
     }
 
     /// Removes this generator's notes, so that the others notice at once.
-    pub async fn leave(self) {
+    pub(crate) async fn leave(self) {
         self.board.close().await;
     }
 

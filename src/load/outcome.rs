@@ -46,7 +46,7 @@ impl SessionHealth {
 
     /// Records a reconnect.
     #[must_use]
-    pub fn on_reconnect(mut self, has_expired: bool) -> SessionHealth {
+    pub(crate) fn on_reconnect(mut self, has_expired: bool) -> SessionHealth {
         self.losses += 1;
         if has_expired {
             self.expiries += 1;
@@ -101,7 +101,7 @@ impl MixResult {
     }
 
     /// Returns a warning if the generator, rather than the server, may have limited the results.
-    pub fn generator_warning(&self) -> Option<String> {
+    pub(crate) fn generator_warning(&self) -> Option<String> {
         if self.generator_share > SHARE_MAX {
             let percent = self.generator_share * 100.0;
             return Some(format!(

@@ -143,7 +143,7 @@ pub struct Share {
 
 impl Share {
     /// The share of the only thread.
-    pub const WHOLE: Share = Share { index: 0, count: 1 };
+    pub(crate) const WHOLE: Share = Share { index: 0, count: 1 };
 
     /// Returns which of `total` items are this thread's.
     pub(crate) fn of(self, total: usize) -> Range<usize> {

@@ -152,7 +152,7 @@ impl SessionPool {
     ///
     /// # Errors
     /// If a connection is lost, or a server does not respond.
-    pub async fn prepare_watchers(&self) -> Result<(), LoadError> {
+    pub(crate) async fn prepare_watchers(&self) -> Result<(), LoadError> {
         let notifications = with_timeout(self.set_watches()).await?;
         self.notifications.replace(notifications);
         Ok(())

@@ -253,7 +253,7 @@ impl Outages {
     }
 
     /// Returns the median and the maximum of the sessions' longest times without a success, in seconds.
-    pub fn session_gaps(&self) -> (f64, f64) {
+    pub(crate) fn session_gaps(&self) -> (f64, f64) {
         let mut gaps: Vec<f64> = self.sessions.iter().map(|session| session.gap_s).collect();
         gaps.sort_by(f64::total_cmp);
         let median = gaps.get(gaps.len() / 2).copied().unwrap_or_default();

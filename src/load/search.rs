@@ -9,7 +9,7 @@ const RATES: RangeInclusive<f64> = 1.0..=1e7;
 
 /// A search that doubles or halves the rate until it has a passing and a failing one, and then bisects between them.
 #[derive(Clone, Copy, Debug)]
-pub struct RateSearch {
+pub(crate) struct RateSearch {
     /// The rate to try next.
     candidate: f64,
     /// The highest rate that has met the target.
@@ -20,7 +20,7 @@ pub struct RateSearch {
 
 impl RateSearch {
     /// Starts the search at `rate`.
-    pub fn from(rate: f64) -> RateSearch {
+    pub(crate) fn from(rate: f64) -> RateSearch {
         RateSearch {
             candidate: rate,
             passing: None,
@@ -29,7 +29,7 @@ impl RateSearch {
     }
 
     /// Returns the next rate to try, or `None` if the search has finished.
-    pub fn rate(&self) -> Option<f64> {
+    pub(crate) fn rate(&self) -> Option<f64> {
         if let (Some(passing), Some(failing)) = (self.passing, self.failing)
             && failing <= passing * TOLERANCE_FACTOR
         {
@@ -39,7 +39,7 @@ impl RateSearch {
     }
 
     /// Records whether the last rate met the target.
-    pub fn on_tried(&mut self, meets_target: bool) {
+    pub(crate) fn on_tried(&mut self, meets_target: bool) {
         if meets_target {
             self.passing = Some(self.candidate);
         } else {

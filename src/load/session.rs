@@ -33,11 +33,11 @@ use crate::template::Template;
 use crate::workload::Task;
 
 /// The error code of a successful reply.
-pub const OK: i32 = 0;
+pub(crate) const OK: i32 = 0;
 /// The error code for a missing znode.
-pub const NO_NODE: i32 = -101;
+pub(crate) const NO_NODE: i32 = -101;
 /// The error code for a znode that exists already.
-pub const NODE_EXISTS: i32 = -110;
+pub(crate) const NODE_EXISTS: i32 = -110;
 
 /// The maximum length of a reply, in bytes. It is enough to list about ten million children.
 const REPLY_LEN_MAX: usize = 256 << 20;
@@ -52,7 +52,7 @@ const BACKOFF_MS: i64 = 10;
 static CLOCK_ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The servers of a benchmark, and the settings for connecting to them.
-pub struct LoadTargets {
+pub(crate) struct LoadTargets {
     /// The servers' addresses.
     pub addresses: Vec<SocketAddr>,
     /// The requested session timeout. The server clamps it to its allowed range.
@@ -112,7 +112,7 @@ fn millis(now: Instant) -> Millis {
 
 /// A benchmark request that has no reply yet.
 #[derive(Clone, Copy, Debug)]
-pub struct SentRequest {
+pub(crate) struct SentRequest {
     /// When the request was scheduled to be sent.
     pub due: Instant,
     /// The operation and its arguments.
@@ -125,7 +125,7 @@ pub struct Lost;
 
 /// The reply to a request that a caller awaits.
 #[derive(Clone, Debug)]
-pub struct RawReply {
+pub(crate) struct RawReply {
     /// The error code, or 0 for success.
     pub code: i32,
     /// The encoded body of the reply, after the header.
@@ -142,7 +142,7 @@ enum Recipient {
 
 /// The connection change that a step produced, if any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum StepEvent {
+pub(crate) enum StepEvent {
     /// No change.
     None,
     /// The session is connected, for the first time or again.
@@ -153,7 +153,7 @@ pub enum StepEvent {
 }
 
 /// One session of a benchmark, with its connection.
-pub struct Session {
+pub(crate) struct Session {
     servers: Rc<LoadTargets>,
     core: RefCell<Core>,
     /// `None` while disconnected.
@@ -181,7 +181,7 @@ impl Session {
     ///
     /// # Errors
     /// If the server is unreachable or does not establish a session within `limit`.
-    pub async fn open(
+    pub(crate) async fn open(
         servers: Rc<LoadTargets>,
         index: usize,
         limit: Duration,
@@ -227,7 +227,7 @@ impl Session {
     ///
     /// # Errors
     /// If the session cannot be opened within `limit`, or the connection is lost.
-    pub async fn run_once(
+    pub(crate) async fn run_once(
         servers: &Rc<LoadTargets>,
         index: usize,
         request: &Request<'_>,
@@ -249,17 +249,17 @@ impl Session {
     }
 
     /// Returns the index of the server that it is connected to, or last was.
-    pub fn server(&self) -> usize {
+    pub(crate) fn server(&self) -> usize {
         self.server.get()
     }
 
     /// Returns the number of outstanding requests.
-    pub fn outstanding(&self) -> usize {
+    pub(crate) fn outstanding(&self) -> usize {
         self.outstanding.borrow().len()
     }
 
     /// Returns the scheduled time of the oldest outstanding request, if it is a benchmark request.
-    pub fn oldest_due_time(&self) -> Option<Instant> {
+    pub(crate) fn oldest_due_time(&self) -> Option<Instant> {
         match self.outstanding.borrow().front() {
             Some((_, Recipient::Load(sent))) => Some(sent.due),
             _ => None,
@@ -267,7 +267,7 @@ impl Session {
     }
 
     /// Returns whether the session cannot accept another request now.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         let pending = match &*self.connection.borrow() {
             Some(connection) => connection.pending_bytes(),
             None => 0,
@@ -276,7 +276,7 @@ impl Session {
     }
 
     /// Returns the session timeout.
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         match self.core.borrow().timeout_ms() {
             Some(timeout_ms) => Duration::from_millis(timeout_ms.unsigned_abs()),
             None => self.servers.timeout,
@@ -284,7 +284,7 @@ impl Session {
     }
 
     /// Queues a benchmark request. It is sent by the next [`flush`](Session::flush).
-    pub fn push(&self, template: &Template, value: &[u8], sent: SentRequest) {
+    pub(crate) fn push(&self, template: &Template, value: &[u8], sent: SentRequest) {
         let frame = &mut *self.frame.borrow_mut();
         frame.clear();
         template.append(frame, sent.task.node, value);
@@ -299,7 +299,7 @@ impl Session {
     }
 
     /// Queues any request, and returns a future for its reply.
-    pub fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<RawReply, Lost>> + use<> {
+    pub(crate) fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<RawReply, Lost>> + use<> {
         let (sender, receiver) = oneshot::channel();
         let mut actions = Vec::new();
         let request_id = self
@@ -317,7 +317,7 @@ impl Session {
     ///
     /// # Errors
     /// If the connection is lost first.
-    pub async fn request(&self, request: &Request<'_>) -> Result<RawReply, Lost> {
+    pub(crate) async fn request(&self, request: &Request<'_>) -> Result<RawReply, Lost> {
         let answer = self.post(request);
         self.flush();
         answer.await
@@ -325,7 +325,7 @@ impl Session {
 
     /// Returns a receiver for the next event on `path`. It is closed without an event if the connection is lost. Call
     /// this before sending the request that sets the watch.
-    pub fn watch(&self, path: &str) -> oneshot::Receiver<()> {
+    pub(crate) fn watch(&self, path: &str) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         self.watchers
             .borrow_mut()
@@ -337,7 +337,7 @@ impl Session {
 
     /// Runs the timers, which send pings and disconnect from a silent server. That loses the outstanding requests, for
     /// which `on_complete` is called as in [`step`](Session::step).
-    pub fn on_time(&self, now: Instant, on_complete: &mut dyn FnMut(SentRequest, Option<i32>, Instant)) {
+    pub(crate) fn on_time(&self, now: Instant, on_complete: &mut dyn FnMut(SentRequest, Option<i32>, Instant)) {
         let mut actions = Vec::new();
         self.core.borrow_mut().on_time(millis(now), &mut actions);
         if !actions.is_empty() {
@@ -347,7 +347,7 @@ impl Session {
     }
 
     /// Sends the queued data. Whatever the socket does not accept now is sent in the background.
-    pub fn flush(&self) {
+    pub(crate) fn flush(&self) {
         let Some(connection) = self.connection.borrow().clone() else {
             return;
         };
@@ -367,7 +367,7 @@ impl Session {
     ///
     /// # Errors
     /// If the connection is lost or cannot be established. The next step then tries another server.
-    pub async fn step(
+    pub(crate) async fn step(
         &self,
         inbox: &mut ReceiveBuffer,
         mut on_complete: impl FnMut(SentRequest, Option<i32>, Instant),
@@ -418,7 +418,7 @@ impl Session {
     }
 
     /// Returns when the connection was lost, if that happened since the last call.
-    pub fn take_loss(&self) -> Option<Instant> {
+    pub(crate) fn take_loss(&self) -> Option<Instant> {
         self.lost_at.take()
     }
 
@@ -541,7 +541,7 @@ impl Session {
     }
 
     /// Notifies and removes all watchers of `path`.
-    pub fn notify_watchers(&self, path: &str) {
+    pub(crate) fn notify_watchers(&self, path: &str) {
         let senders = self.watchers.borrow_mut().remove(path);
         for sender in senders.unwrap_or_default() {
             // The send fails if the watcher no longer waits.
@@ -550,7 +550,7 @@ impl Session {
     }
 
     /// Closes the session without waiting for the reply.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         // Send closeSession, or the server would keep the session until its timeout.
         drop(self.post(&Request::CloseSession));
         let connection = self.connection.borrow().clone();

@@ -61,7 +61,7 @@ pub(super) struct PooledSession {
 }
 
 /// The sessions of one thread, and the state that they share.
-pub struct SessionPool {
+pub(crate) struct SessionPool {
     /// The active sessions, followed by the idle ones.
     pub(super) sessions: Vec<PooledSession>,
     active_count: usize,
@@ -120,7 +120,7 @@ impl SessionPool {
     ///
     /// # Errors
     /// If a session cannot be opened.
-    pub async fn open(
+    pub(crate) async fn open(
         load: &Load,
         access: &Access,
         share: Share,
@@ -171,7 +171,7 @@ impl SessionPool {
     ///
     /// # Errors
     /// If it cannot be opened.
-    pub async fn open_one(load: &Load, access: &Access) -> Result<(Rc<SessionPool>, SessionTasks), LoadError> {
+    pub(crate) async fn open_one(load: &Load, access: &Access) -> Result<(Rc<SessionPool>, SessionTasks), LoadError> {
         let load = Load {
             sessions: 1,
             idle: 0,
@@ -349,7 +349,7 @@ impl SessionPool {
     }
 
     /// Starts a phase with this mix.
-    pub fn begin_phase(&self, mix: &Mix, seed: u64) {
+    pub(crate) fn begin_phase(&self, mix: &Mix, seed: u64) {
         self.generator.borrow_mut().begin(mix, seed);
     }
 
@@ -357,7 +357,7 @@ impl SessionPool {
     ///
     /// # Errors
     /// If a server does not respond or falls too far behind.
-    pub async fn load(self: &Rc<SessionPool>, pace: Pace, time: Range<Instant>) -> Result<(), LoadError> {
+    pub(crate) async fn load(self: &Rc<SessionPool>, pace: Pace, time: Range<Instant>) -> Result<(), LoadError> {
         match pace {
             Pace::Outstanding(window) => self.run_closed_loop(window, time.end).await?,
             Pace::Random(_) | Pace::Even(_) => self.run_open_loop(pace, time.start, time.end).await?,
@@ -425,7 +425,7 @@ impl SessionPool {
     }
 
     /// Starts recording the results of a measurement that starts at `begin`.
-    pub fn start_recording(&self, begin: Instant) {
+    pub(crate) fn start_recording(&self, begin: Instant) {
         for pooled in &self.sessions {
             pooled.health.set(SessionHealth::since(begin));
         }
@@ -437,7 +437,7 @@ impl SessionPool {
     ///
     /// # Panics
     /// If no measurement is running.
-    pub fn on_second(&self) -> Interval {
+    pub(crate) fn on_second(&self) -> Interval {
         self.recorder
             .borrow_mut()
             .as_mut()
@@ -449,7 +449,7 @@ impl SessionPool {
     ///
     /// # Panics
     /// If no measurement is running.
-    pub fn stop_recording(&self, now: Instant) -> (LoadRecorder, Vec<SessionHealth>) {
+    pub(crate) fn stop_recording(&self, now: Instant) -> (LoadRecorder, Vec<SessionHealth>) {
         let recorder = self.recorder.take().expect("a measurement is running");
         let active = &self.sessions[..self.active_count];
         let health = active.iter().map(|pooled| pooled.health.get().on_success(now));
@@ -457,7 +457,7 @@ impl SessionPool {
     }
 
     /// Closes the sessions.
-    pub async fn end(&self) {
+    pub(crate) async fn end(&self) {
         self.is_closing.set(true);
         for pooled in &self.sessions {
             pooled.session.close().await;
@@ -473,11 +473,11 @@ fn has_timed_out(session: &Session, now: Instant) -> bool {
 }
 
 /// The tasks of a [`SessionPool`]. Cancelling them closes their sockets.
-pub struct SessionTasks(Vec<runtime::Task<()>>);
+pub(crate) struct SessionTasks(Vec<runtime::Task<()>>);
 
 impl SessionTasks {
     /// Cancels the tasks.
-    pub async fn cancel(self) {
+    pub(crate) async fn cancel(self) {
         for task in self.0 {
             task.cancel().await;
         }

@@ -15,7 +15,7 @@ use crate::workload::{KeyDistribution, Mix, Operation, Pace, Task, ZIPF_EXPONENT
 
 /// Generates a random sequence of tasks.
 #[derive(Clone, Debug)]
-pub struct TaskGenerator {
+pub(crate) struct TaskGenerator {
     random: SmallRng,
     operations: Weighted<Operation>,
     lengths: Weighted<RangeInclusive<u32>>,
@@ -55,7 +55,7 @@ impl<T: Clone> Weighted<T> {
 
 impl TaskGenerator {
     /// Creates the generator of one thread.
-    pub fn new(load: &Load, share: Share) -> TaskGenerator {
+    pub(crate) fn new(load: &Load, share: Share) -> TaskGenerator {
         assert!(load.nodes > 0, "there must be a node to choose");
         let zipf = |exponent| Zipf::new(f64::from(load.nodes), exponent).expect("the exponent was checked");
         TaskGenerator {
@@ -76,13 +76,13 @@ impl TaskGenerator {
     }
 
     /// Starts a phase with this mix. Its sequence does not depend on how far the previous phase has come.
-    pub fn begin(&mut self, mix: &Mix, seed: u64) {
+    pub(crate) fn begin(&mut self, mix: &Mix, seed: u64) {
         self.operations = Weighted::new(&mix.0);
         self.random = SmallRng::seed_from_u64(seed);
     }
 
     /// Returns the next task.
-    pub fn task(&mut self) -> Task {
+    pub(crate) fn task(&mut self) -> Task {
         let operation = *self.operations.sample(&mut self.random);
         match operation {
             Operation::Create | Operation::Ephemeral => self.create(operation),
@@ -135,7 +135,7 @@ impl TaskGenerator {
     }
 
     /// Records that a znode was created, so that it can be deleted later.
-    pub fn on_created(&mut self, node: u32) {
+    pub(crate) fn on_created(&mut self, node: u32) {
         self.created.push_back(node);
     }
 
@@ -164,7 +164,7 @@ impl TaskGenerator {
     }
 
     /// Returns the length of the next value, in bytes.
-    pub fn value_len(&mut self) -> u32 {
+    pub(crate) fn value_len(&mut self) -> u32 {
         let range = match self.lengths.items.as_slice() {
             [only] => only,
             _ => self.lengths.sample(&mut self.random),
@@ -177,7 +177,7 @@ impl TaskGenerator {
     }
 
     /// Returns the time until the next request of an open loop, or `None` for a closed loop.
-    pub fn gap(&mut self, pace: Pace) -> Option<Duration> {
+    pub(crate) fn gap(&mut self, pace: Pace) -> Option<Duration> {
         let gap = match pace {
             Pace::Random(rate) => <Exp1 as Distribution<f64>>::sample(&Exp1, &mut self.random) / rate,
             Pace::Even(rate) => 1.0 / rate,

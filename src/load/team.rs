@@ -26,7 +26,7 @@ pub(crate) struct Team<'l> {
 
 impl<'l> Team<'l> {
     /// Starts the threads of the generator with this number, and waits until they have opened their sessions.
-    pub async fn start(load: &'l Load, access: &Access, generator: u32) -> Result<Team<'l>, LoadError> {
+    pub(crate) async fn start(load: &'l Load, access: &Access, generator: u32) -> Result<Team<'l>, LoadError> {
         let (event_sender, events) = unbounded();
         let (alive, is_alive) = unbounded();
         let mut team = Team {
@@ -60,13 +60,13 @@ impl<'l> Team<'l> {
     }
 
     /// Has all threads carry out `order`.
-    pub async fn execute(&self, order: Order) -> Result<(), LoadError> {
+    pub(crate) async fn execute(&self, order: Order) -> Result<(), LoadError> {
         self.send(&order);
         self.wait(|_, _| {}).await
     }
 
     /// Measures one round with its faults, and passes each second to `on_second`.
-    pub async fn measure(&self, round: Round, on_second: impl Fn(&SecondStats)) -> Result<MixResult, LoadError> {
+    pub(crate) async fn measure(&self, round: Round, on_second: impl Fn(&SecondStats)) -> Result<MixResult, LoadError> {
         let load = self.load;
         let faults = Faults::begin(&load.faults, load.prepare_fault, &load.stop).map_err(LoadError::Thread)?;
         let steal = StealTimer::start();

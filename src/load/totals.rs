@@ -101,7 +101,7 @@ pub(crate) struct Collector {
 
 impl Collector {
     /// Prepares for a measurement that starts at `begin`.
-    pub fn new(begin: Instant, servers: &[SocketAddr], threads: usize, log: Option<Arc<HdrLog>>) -> Collector {
+    pub(crate) fn new(begin: Instant, servers: &[SocketAddr], threads: usize, log: Option<Arc<HdrLog>>) -> Collector {
         Collector {
             begin,
             servers: servers.to_vec(),
@@ -112,19 +112,19 @@ impl Collector {
     }
 
     /// Takes a thread's next interval.
-    pub fn on_interval(&mut self, thread: usize, interval: Interval) {
+    pub(crate) fn on_interval(&mut self, thread: usize, interval: Interval) {
         self.threads[thread].0.push_back(interval);
     }
 
     /// Takes the rest of a thread's results, after its last interval.
-    pub fn on_end(&mut self, thread: usize, recorder: &LoadRecorder) {
+    pub(crate) fn on_end(&mut self, thread: usize, recorder: &LoadRecorder) {
         self.threads[thread].1 = true;
         self.totals
             .add_rest(&recorder.lag, &recorder.gaps, &recorder.disconnects);
     }
 
     /// Completes the next second, if every thread has delivered it or has ended.
-    pub fn next_second(&mut self) -> Option<SecondStats> {
+    pub(crate) fn next_second(&mut self) -> Option<SecondStats> {
         let is_awaited = |(intervals, has_ended): &(VecDeque<Interval>, bool)| intervals.is_empty() && !has_ended;
         if self.threads.iter().any(is_awaited) {
             return None;
@@ -168,7 +168,7 @@ impl Collector {
     }
 
     /// Returns the totals, after all threads have ended.
-    pub fn finish(mut self) -> Totals {
+    pub(crate) fn finish(mut self) -> Totals {
         while self.next_second().is_some() {}
         self.totals
     }

@@ -75,7 +75,7 @@ pub(crate) struct Worker {
 
 impl Worker {
     /// Runs on the calling thread until the team has ended.
-    pub fn run(self) {
+    pub(crate) fn run(self) {
         if let Err(error) = run_with_sockets(self.serve()) {
             self.send(Event::Done(Err(LoadError::Runtime(error))));
         }

@@ -22,7 +22,7 @@
 pub mod catalog;
 mod elapsed;
 pub mod families;
-pub mod interval;
+mod interval;
 mod names;
 pub mod namespaces;
 pub mod prometheus;

@@ -11,7 +11,7 @@ pub(super) const LATENCY_MAX_US: u64 = 3_600_000_000;
 const VALUE_MAX: u64 = u32::MAX as u64;
 
 /// The quantiles that are reported.
-pub const QUANTILES: [f64; 6] = [0.5, 0.9, 0.95, 0.99, 0.999, 1.0];
+pub(crate) const QUANTILES: [f64; 6] = [0.5, 0.9, 0.95, 0.99, 0.999, 1.0];
 
 /// The summary statistics of one metric, in that metric's unit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,7 +54,7 @@ impl SummaryStats {
 
     /// Converts the values from microseconds to milliseconds.
     #[must_use]
-    pub fn in_ms(self) -> SummaryStats {
+    pub(crate) fn in_ms(self) -> SummaryStats {
         let ms = |us: u64| us / 1000;
         SummaryStats {
             sum: ms(self.sum),
@@ -112,7 +112,7 @@ pub(super) struct Extremes {
 
 impl Extremes {
     /// Records one value.
-    pub fn add(&mut self, value: u64) {
+    pub(crate) fn add(&mut self, value: u64) {
         self.min = if self.count == 0 { value } else { self.min.min(value) };
         self.max = self.max.max(value);
         self.count += 1;
@@ -120,7 +120,7 @@ impl Extremes {
     }
 
     /// Records all values of `other`.
-    pub fn merge(&mut self, other: &Extremes) {
+    pub(crate) fn merge(&mut self, other: &Extremes) {
         if other.count == 0 {
             return;
         }

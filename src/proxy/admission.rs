@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The open client connections of the process.
-pub struct Admission {
+pub(crate) struct Admission {
     /// The number of connections for which the open-file limit suffices.
     capacity: usize,
     counts: Mutex<Counts>,
@@ -20,7 +20,7 @@ struct Counts {
 }
 
 /// One counted connection.
-pub struct Permit {
+pub(crate) struct Permit {
     admission: Arc<Admission>,
     /// The thread that serves the connection.
     pub thread: usize,
@@ -29,7 +29,7 @@ pub struct Permit {
 
 impl Admission {
     /// Creates the counts for `threads` threads, which together can serve at most `capacity` connections.
-    pub fn new(threads: usize, capacity: usize) -> Arc<Admission> {
+    pub(crate) fn new(threads: usize, capacity: usize) -> Arc<Admission> {
         let counts = Counts {
             by_thread: vec![0; threads],
             by_address: HashMap::new(),
@@ -41,7 +41,7 @@ impl Admission {
     }
 
     /// Returns the connection limit: `--max-connections` if it is `configured`, but at most the capacity.
-    pub fn limit(&self, configured: Option<u32>) -> usize {
+    pub(crate) fn limit(&self, configured: Option<u32>) -> usize {
         match configured {
             Some(limit) => self.capacity.min(limit as usize),
             None => self.capacity,
@@ -50,7 +50,7 @@ impl Admission {
 
     /// Counts a connection on the thread that has the fewest. Returns `None` if the total has reached the
     /// [limit](Admission::limit) for the `configured` maximum.
-    pub fn admit(self: &Arc<Self>, configured: Option<u32>) -> Option<Permit> {
+    pub(crate) fn admit(self: &Arc<Self>, configured: Option<u32>) -> Option<Permit> {
         let by_thread = &mut self.counts().by_thread;
         if by_thread.iter().sum::<usize>() >= self.limit(configured) {
             return None;
@@ -65,7 +65,7 @@ impl Admission {
     }
 
     /// Returns the number of connections of each thread.
-    pub fn by_thread(&self) -> Vec<usize> {
+    pub(crate) fn by_thread(&self) -> Vec<usize> {
         self.counts().by_thread.clone()
     }
 
@@ -77,7 +77,7 @@ impl Admission {
 impl Permit {
     /// Counts the connection for its address, and returns whether that address has at most `limit` connections. A
     /// `limit` of 0 means no limit.
-    pub fn count_for_address(&mut self, address: IpAddr, limit: u32) -> bool {
+    pub(crate) fn count_for_address(&mut self, address: IpAddr, limit: u32) -> bool {
         let mut counts = self.admission.counts();
         let count = counts.by_address.entry(address).or_default();
         *count += 1;

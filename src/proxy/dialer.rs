@@ -27,7 +27,7 @@ const CHECK_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const LOOKUPS_MAX: usize = 64;
 
 /// What one thread needs to connect to members.
-pub struct Dialer {
+pub(crate) struct Dialer {
     pub resolver: Resolver,
     pub buffers: Rc<buffer::Pool>,
     /// Separate from the clients' handshakes, so that a flood of those cannot delay a health check or a move.
@@ -36,7 +36,7 @@ pub struct Dialer {
 
 impl Dialer {
     /// Creates a dialer with its own DNS cache. Its connections take their buffers from `buffers`.
-    pub fn new(buffers: Rc<buffer::Pool>) -> Dialer {
+    pub(crate) fn new(buffers: Rc<buffer::Pool>) -> Dialer {
         let resolver = Resolver::new(ThreadPool::parallel("dns", LOOKUPS_MAX), KnownNames::default());
         Dialer {
             resolver,
@@ -47,7 +47,7 @@ impl Dialer {
 
     /// Connects to a member, for the client that `header` names or for a health check. Only the TCP connection has a
     /// timeout, so the caller must limit the rest.
-    pub async fn dial(&self, config: &Config, target: &Target, header: &Header) -> io::Result<Connection> {
+    pub(crate) async fn dial(&self, config: &Config, target: &Target, header: &Header) -> io::Result<Connection> {
         let mode = config.options.proxy_protocol;
         let (mut address, pinned) = split_name(&target.name)?;
         let mut sends_header = mode == ProxyProtocol::Always;

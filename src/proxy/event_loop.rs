@@ -35,7 +35,7 @@ const PLAINTEXT: bool = false;
 const SECURE: bool = true;
 
 /// A message to a thread. The mailbox is bounded by the limits on client and HTTP connections.
-pub enum Message {
+pub(crate) enum Message {
     /// A client to serve. `is_secure` is whether it must use TLS.
     Client {
         accepted: Accepted,
@@ -57,7 +57,7 @@ pub struct ListenError {
 }
 
 /// Serves until the mailbox is closed.
-pub async fn run(worker: Rc<Worker>, mailbox: Receiver<Message>) {
+pub(crate) async fn run(worker: Rc<Worker>, mailbox: Receiver<Message>) {
     let _tasks = [
         runtime::spawn(follow_members(Rc::clone(&worker))),
         runtime::spawn(tick(Rc::clone(&worker))),
@@ -83,7 +83,7 @@ pub async fn run(worker: Rc<Worker>, mailbox: Receiver<Message>) {
 }
 
 /// Opens the client ports, and returns the tasks that distribute their connections among the threads.
-pub async fn listen(
+pub(crate) async fn listen(
     worker: &Rc<Worker>,
     admission: &Arc<Admission>,
     threads: &[Sender<Message>],
@@ -123,7 +123,7 @@ async fn bind(worker: &Worker, address: &Address) -> io::Result<Vec<Listener>> {
 }
 
 /// Resolves an address to listen on. This blocks, so it is only for the start.
-pub fn resolve(address: &Address) -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn resolve(address: &Address) -> io::Result<Vec<SocketAddr>> {
     let mut all: Vec<_> = (&*address.host, address.port).to_socket_addrs()?.collect();
     all.sort();
     all.dedup();

@@ -29,7 +29,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMAND_LINGER: Duration = Duration::from_secs(1);
 
 /// Serves a client in a new task, unless its address has too many connections.
-pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permit: Permit) {
+pub(crate) fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permit: Permit) {
     let address = client.peer_addr().ip();
     let is_within_limit = permit.count_for_address(address, worker.config().options.max_connections_per_address);
     if !is_within_limit {

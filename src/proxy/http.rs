@@ -27,7 +27,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the metrics port reports on.
-pub struct Monitored {
+pub(crate) struct Monitored {
     pub threads: Vec<Sender<Message>>,
     pub admission: Arc<Admission>,
     pub connections_max: AtomicU64,
@@ -37,7 +37,7 @@ pub struct Monitored {
 }
 
 /// Listens on the first of `addresses` that works, and serves it until the process exits.
-pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<()> {
+pub(crate) fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let bind = || bind_first(addresses).and_then(tokio::net::TcpListener::from_std);
     let listener = runtime.block_on(net::listener::retry_while_in_use_with(tokio::time::sleep, bind))?;

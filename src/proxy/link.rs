@@ -11,11 +11,11 @@ use net::buffer::{ReceiveBuffer, ReplyBuffer};
 use net::conn::Connection;
 
 /// A connection attempt.
-pub type Dial = Pin<Box<dyn Future<Output = io::Result<Connection>>>>;
+pub(crate) type Dial = Pin<Box<dyn Future<Output = io::Result<Connection>>>>;
 
 /// A connection to a member, or the lack of one.
 #[derive(Default)]
-pub struct Link {
+pub(crate) struct Link {
     /// `None` before the first attempt, and after a failure.
     state: Option<State>,
 }
@@ -31,7 +31,7 @@ enum State {
 
 /// What has happened on a link.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum LinkEvent {
+pub(crate) enum LinkEvent {
     /// The connection is established. The frames that waited for it have not been sent yet.
     Connected,
     /// Bytes have arrived.
@@ -39,7 +39,7 @@ pub enum LinkEvent {
 }
 
 /// Appends a frame that is given in parts, without its length prefix. The pieces of `rest` follow, and are not copied.
-pub fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]], rest: Vec<Vec<u8>>) {
+pub(crate) fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]], rest: Vec<Vec<u8>>) {
     let mut frame = outbox.frame();
     for part in parts {
         frame.writer().raw(part);
@@ -52,7 +52,7 @@ pub fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]], rest: Vec<Vec<u8>>
 
 impl Link {
     /// Creates a link that connects as it is polled.
-    pub fn new(dial: Dial) -> Link {
+    pub(crate) fn new(dial: Dial) -> Link {
         let dialing = State::Dialing {
             dial,
             queued: Vec::new(),
@@ -61,7 +61,7 @@ impl Link {
     }
 
     /// Queues a frame. Without a connection or an attempt, it is discarded.
-    pub fn send(&mut self, parts: &[&[u8]]) {
+    pub(crate) fn send(&mut self, parts: &[&[u8]]) {
         match &mut self.state {
             None => {}
             Some(State::Open(connection)) => queue_frame(&mut connection.outbox(), parts, Vec::new()),
@@ -75,7 +75,11 @@ impl Link {
 
     /// Makes progress with connecting or receiving. After an error, which includes the end of the stream, the link has
     /// no connection.
-    pub fn poll_event(&mut self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<LinkEvent>> {
+    pub(crate) fn poll_event(
+        &mut self,
+        cx: &mut Context<'_>,
+        inbox: &mut ReceiveBuffer,
+    ) -> Poll<io::Result<LinkEvent>> {
         let result = match &mut self.state {
             None => return Poll::Pending,
             Some(State::Open(connection)) => match ready!(connection.poll_receive(cx, inbox)) {
@@ -100,7 +104,7 @@ impl Link {
 
     /// Sends queued frames, and returns whether another call could send more. A broken connection is left to
     /// [`Link::poll_event`], which first returns what the member has sent.
-    pub fn flush(&self, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn flush(&self, cx: &mut Context<'_>) -> bool {
         let Some(connection) = self.connection() else {
             return false;
         };
@@ -109,12 +113,12 @@ impl Link {
     }
 
     /// Returns the number of bytes that the established connection has not sent yet.
-    pub fn pending_bytes(&self) -> usize {
+    pub(crate) fn pending_bytes(&self) -> usize {
         self.connection().map_or(0, Connection::pending_bytes)
     }
 
     /// Returns the established connection, for an orderly close.
-    pub fn take(&mut self) -> Option<Connection> {
+    pub(crate) fn take(&mut self) -> Option<Connection> {
         if let Some(State::Open(connection)) = self.state.take() {
             Some(connection)
         } else {
@@ -123,7 +127,7 @@ impl Link {
     }
 
     /// Returns the connection, once it is established.
-    pub fn connection(&self) -> Option<&Connection> {
+    pub(crate) fn connection(&self) -> Option<&Connection> {
         if let Some(State::Open(connection)) = &self.state {
             Some(connection)
         } else {

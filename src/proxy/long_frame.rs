@@ -21,7 +21,7 @@ const SHORT_LEN_MAX: usize = 64 * 1024;
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// A reply that is being received.
-pub struct LongReply {
+pub(crate) struct LongReply {
     /// The reply's header, which is the only part of a reply that the session needs to see.
     pub header: ReplyHeader,
     /// The bytes after the header.
@@ -29,7 +29,7 @@ pub struct LongReply {
 }
 
 /// The body of a frame that is being received.
-pub struct LongFrame {
+pub(crate) struct LongFrame {
     pub pieces: Vec<Vec<u8>>,
     missing_bytes: usize,
     /// Whether the rest stays in the socket until there is memory for it.
@@ -38,7 +38,7 @@ pub struct LongFrame {
 
 impl LongReply {
     /// Takes the header from `inbox`, if that starts with an incomplete long reply of at most `len_max` bytes.
-    pub fn begin(inbox: &mut ReceiveBuffer, len_max: usize) -> Option<Box<LongReply>> {
+    pub(crate) fn begin(inbox: &mut ReceiveBuffer, len_max: usize) -> Option<Box<LongReply>> {
         let Ok(Split::Partial { total_len }) = frame::split(inbox.bytes(), len_max) else {
             return None;
         };
@@ -54,7 +54,7 @@ impl LongReply {
 
 impl LongFrame {
     /// Starts to collect the first frame in `inbox` without its first `skipped_len` bytes, if it is long.
-    pub fn begin(inbox: &mut ReceiveBuffer, total_len: usize, skipped_len: usize) -> Option<LongFrame> {
+    pub(crate) fn begin(inbox: &mut ReceiveBuffer, total_len: usize, skipped_len: usize) -> Option<LongFrame> {
         if total_len <= SHORT_LEN_MAX {
             return None;
         }
@@ -67,7 +67,7 @@ impl LongFrame {
     }
 
     /// Takes the frame's next bytes from `inbox`, and returns whether it is complete.
-    pub fn fill(&mut self, inbox: &mut ReceiveBuffer) -> bool {
+    pub(crate) fn fill(&mut self, inbox: &mut ReceiveBuffer) -> bool {
         while self.missing_bytes > 0 && !inbox.bytes().is_empty() {
             let unfinished = self.pieces.pop_if(|piece| piece.len() < PIECE_BYTES);
             let mut piece = unfinished.unwrap_or_else(|| Vec::with_capacity(PIECE_BYTES.min(self.missing_bytes)));
@@ -82,7 +82,7 @@ impl LongFrame {
     }
 
     /// Returns the complete frame in one piece.
-    pub fn join(&mut self) -> &[u8] {
+    pub(crate) fn join(&mut self) -> &[u8] {
         if self.pieces.len() != 1 {
             self.pieces = vec![self.pieces.concat()];
         }
@@ -91,7 +91,7 @@ impl LongFrame {
 
     /// Returns the memory that the frame holds. Once the frame no longer waits for memory, the bytes that have not
     /// arrived yet are counted too.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let full_pieces_bytes = self.pieces.len().saturating_sub(1) * PIECE_BYTES;
         let last = self.pieces.last();
         if self.is_waiting {

@@ -20,7 +20,7 @@ const PIN_SEPARATOR: char = '/';
 
 /// The names that the pool may use, with their weights.
 #[derive(Default, PartialEq, Eq)]
-pub struct MemberList {
+pub(crate) struct MemberList {
     entries: Vec<(String, u32)>,
     /// The index in `entries` of the first fallback. All later entries are fallbacks too.
     first_fallback: usize,
@@ -28,7 +28,7 @@ pub struct MemberList {
 
 impl MemberList {
     /// Lists `members`, without fallbacks.
-    pub fn new(members: &[Server]) -> MemberList {
+    pub(crate) fn new(members: &[Server]) -> MemberList {
         let entry = |member: &Server| (member.address.to_string(), member.weight);
         MemberList {
             entries: members.iter().map(entry).collect(),
@@ -37,7 +37,7 @@ impl MemberList {
     }
 
     /// Adds the `configured` servers as fallbacks, and returns one name for each address that they lead to.
-    pub fn add_fallbacks(&mut self, configured: &[Server], hosts: &Hosts) -> Vec<String> {
+    pub(crate) fn add_fallbacks(&mut self, configured: &[Server], hosts: &Hosts) -> Vec<String> {
         let mut addresses = Vec::new();
         for server in configured {
             let name = server.address.to_string();
@@ -59,13 +59,13 @@ impl MemberList {
     }
 
     /// Returns the names with their weights.
-    pub fn weighted(&self) -> Vec<(&str, u32)> {
+    pub(crate) fn weighted(&self) -> Vec<(&str, u32)> {
         let entries = self.entries.iter();
         entries.map(|(name, weight)| (name.as_str(), *weight)).collect()
     }
 
     /// Returns whether `name` is one of the fallbacks.
-    pub fn is_fallback(&self, name: &str) -> bool {
+    pub(crate) fn is_fallback(&self, name: &str) -> bool {
         let fallbacks = &self.entries[self.first_fallback..];
         fallbacks.iter().any(|(fallback, _)| fallback == name)
     }
@@ -82,7 +82,7 @@ impl MemberList {
 }
 
 /// Splits a name from a [`MemberList`] into its host and port, and the IP address to which it is pinned.
-pub fn split_name(name: &str) -> io::Result<(Address, Option<IpAddr>)> {
+pub(crate) fn split_name(name: &str) -> io::Result<(Address, Option<IpAddr>)> {
     let (address, pinned) = match name.split_once(PIN_SEPARATOR) {
         Some((address, ip)) => (address, Some(ip.parse().map_err(io::Error::other)?)),
         None => (name, None),

@@ -18,11 +18,11 @@ use zab::config::{EnsembleConfig, MemberSpec};
 use crate::options::Server;
 
 /// The addresses of host names. A name that cannot be resolved is missing.
-pub type Hosts = BTreeMap<Box<str>, Vec<IpAddr>>;
+pub(crate) type Hosts = BTreeMap<Box<str>, Vec<IpAddr>>;
 
 /// What is known about the ensemble's members.
 #[derive(Default)]
-pub struct Membership {
+pub(crate) struct Membership {
     newest: Option<EnsembleConfig>,
     /// Whether a configured server has ever been recognized as one of the ensemble's members. Until then, the
     /// configured servers are used unchanged.
@@ -45,7 +45,7 @@ struct Member {
 
 impl Membership {
     /// Records a configuration that a member has reported, unless it is older. Returns whether it is new.
-    pub fn on_config(&mut self, text: &str) -> bool {
+    pub(crate) fn on_config(&mut self, text: &str) -> bool {
         let Ok(config) = EnsembleConfig::parse(text) else {
             return false;
         };
@@ -60,7 +60,7 @@ impl Membership {
     }
 
     /// Returns the host names whose addresses [`Membership::list`] needs. Without a configuration there are none.
-    pub fn hosts(&self, configured: &[Server]) -> Vec<Box<str>> {
+    pub(crate) fn hosts(&self, configured: &[Server]) -> Vec<Box<str>> {
         if self.newest.is_none() {
             return Vec::new();
         }
@@ -73,7 +73,7 @@ impl Membership {
 
     /// Returns the members to use. `configured` is not empty. `uses_other_ports` is set if its addresses may be TLS or
     /// PROXY protocol ports, which the ensemble's configuration need not name.
-    pub fn list(&mut self, configured: &[Server], uses_other_ports: bool, hosts: &Hosts) -> Vec<Server> {
+    pub(crate) fn list(&mut self, configured: &[Server], uses_other_ports: bool, hosts: &Hosts) -> Vec<Server> {
         if configured
             .iter()
             .any(|server| self.is_secure_port(&server.address, hosts))
@@ -135,7 +135,7 @@ impl Membership {
     }
 
     /// Returns whether the configuration has client addresses, which clients may then connect to.
-    pub fn has_client_addresses(&self) -> bool {
+    pub(crate) fn has_client_addresses(&self) -> bool {
         self.specs().any(|spec| spec.client.is_some())
     }
 

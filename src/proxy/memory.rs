@@ -26,7 +26,7 @@ const EVICTION_EIGHTHS: usize = 6;
 const ADMISSION_EIGHTHS: usize = 2;
 /// A frame of at least this many bytes is large, and so is a client that holds this much. While a large frame waits,
 /// its client has received less than this much of it.
-pub const LARGE_BYTES: usize = 256 * 1024;
+pub(crate) const LARGE_BYTES: usize = 256 * 1024;
 /// The longest time for which a large frame waits. Memory that is still in use after that probably belongs to slow
 /// clients, which eviction removes.
 const WAIT_MAX_MS: i64 = 2_000;
@@ -36,7 +36,7 @@ const BURST_GAP_MS: i64 = 5_000;
 
 /// The clients that hold memory.
 #[derive(Default)]
-pub struct Memory {
+pub(crate) struct Memory {
     /// The bytes and the key of each client that has not been evicted, so that the largest sorts last.
     holders: BTreeSet<(usize, SessionKey)>,
     total_bytes: usize,
@@ -48,7 +48,7 @@ pub struct Memory {
 
 /// Decides when one client may receive a large frame.
 #[derive(Default)]
-pub struct LargeFrameGate {
+pub(crate) struct LargeFrameGate {
     /// The client's current series of attempts that have found no room. `None` if the last attempt found room, or there
     /// was none.
     wait: Option<Wait>,
@@ -64,7 +64,7 @@ struct Wait {
 impl LargeFrameGate {
     /// Records an attempt, and returns whether the frame may be received: if there is room, or it has waited long
     /// enough.
-    pub fn try_admit(&mut self, has_room: bool, now: Millis) -> bool {
+    pub(crate) fn try_admit(&mut self, has_room: bool, now: Millis) -> bool {
         if has_room {
             self.wait = None;
             return true;
@@ -83,7 +83,7 @@ impl LargeFrameGate {
 }
 
 /// Returns the part of `bytes` that is counted.
-pub fn counted(bytes: usize) -> usize {
+pub(crate) fn counted(bytes: usize) -> usize {
     bytes - bytes % UNIT_BYTES
 }
 
@@ -94,7 +94,7 @@ fn large_part(bytes: usize) -> usize {
 
 impl Memory {
     /// Records that a client's counted memory has changed.
-    pub fn update(&mut self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
+    pub(crate) fn update(&mut self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
         self.large_bytes = self.large_bytes - large_part(before_bytes) + large_part(after_bytes);
         self.total_bytes -= before_bytes;
         let was_evicted = !self.holders.remove(&(before_bytes, key));
@@ -108,7 +108,7 @@ impl Memory {
     }
 
     /// If the clients that remain are near the limit, evicts the one that holds the most, and returns it.
-    pub fn evict(&mut self, limit_bytes: usize) -> Option<SessionKey> {
+    pub(crate) fn evict(&mut self, limit_bytes: usize) -> Option<SessionKey> {
         if self.total_bytes - self.evicted_bytes <= limit_bytes / 8 * EVICTION_EIGHTHS {
             return None;
         }
@@ -118,17 +118,17 @@ impl Memory {
     }
 
     /// Returns whether the others leave room for a large frame of a client that holds `own_bytes`.
-    pub fn has_room(&self, own_bytes: usize, limit_bytes: usize) -> bool {
+    pub(crate) fn has_room(&self, own_bytes: usize, limit_bytes: usize) -> bool {
         self.large_bytes - large_part(own_bytes) < limit_bytes / 8 * ADMISSION_EIGHTHS
     }
 
     /// Returns whether clients must wait until evicted ones have freed their memory.
-    pub fn is_exhausted(&self, limit_bytes: usize) -> bool {
+    pub(crate) fn is_exhausted(&self, limit_bytes: usize) -> bool {
         self.evicted_bytes > 0 && self.total_bytes > limit_bytes / 8 * HELD_EIGHTHS_MAX
     }
 
     /// Returns the counted memory of all clients, including the evicted ones that have not freed theirs.
-    pub fn total_bytes(&self) -> usize {
+    pub(crate) fn total_bytes(&self) -> usize {
         self.total_bytes
     }
 }

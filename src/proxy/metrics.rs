@@ -8,7 +8,7 @@ use crate::core::{CloseReason, MemberReport, MoveCause, Stats, Status};
 
 /// Why the proxy refuses or drops a client on its own account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rejection {
+pub(crate) enum Rejection {
     Connections,
     AddressConnections,
     Tls,
@@ -21,7 +21,7 @@ pub enum Rejection {
 
 impl Rejection {
     /// Every rejection.
-    pub const ALL: [Rejection; 8] = [
+    pub(crate) const ALL: [Rejection; 8] = [
         Rejection::Connections,
         Rejection::AddressConnections,
         Rejection::Tls,
@@ -47,7 +47,7 @@ impl Rejection {
     }
 
     /// Returns the explanation for the log.
-    pub fn reason(self) -> &'static str {
+    pub(crate) fn reason(self) -> &'static str {
         match self {
             Rejection::Connections => "--max-connections or the open-file limit is reached",
             Rejection::AddressConnections => "--max-connections-per-address is reached",
@@ -63,7 +63,7 @@ impl Rejection {
 
 /// The counters that a thread keeps outside of the core.
 #[derive(Clone, Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     pub accepted: u64,
     pub four_letter_commands: u64,
     /// Indexed by [`Rejection`].
@@ -71,7 +71,7 @@ pub struct Counters {
 }
 
 /// The state of one thread.
-pub struct Report {
+pub(crate) struct Report {
     pub is_ready: bool,
     pub counters: Counters,
     pub stats: Stats,
@@ -81,7 +81,7 @@ pub struct Report {
 }
 
 /// The numbers that belong to no thread.
-pub struct Totals {
+pub(crate) struct Totals {
     pub connections_by_thread: Vec<usize>,
     pub connections_max: usize,
     pub reloads: u64,
@@ -97,7 +97,7 @@ const STATUSES: [(Status, &str); 4] = [
 ];
 
 /// Formats all metrics.
-pub fn text(threads: &[Report], totals: &Totals) -> String {
+pub(crate) fn text(threads: &[Report], totals: &Totals) -> String {
     let mut out = Text::default();
     write_usage(threads, totals, &mut out);
     write_clients(threads, &mut out);

@@ -51,7 +51,7 @@ struct Timer {
 }
 
 /// A client's session and connections.
-pub struct Relay {
+pub(crate) struct Relay {
     key: SessionKey,
     session: Session,
     sockets: Sockets,
@@ -81,7 +81,7 @@ pub struct Relay {
 
 /// How a relay ends.
 #[derive(Clone, Copy)]
-pub enum End {
+pub(crate) enum End {
     /// The client has left. The member receives its last requests.
     ClientLeft,
     /// The session cannot continue. The client receives its last replies.
@@ -92,7 +92,13 @@ pub enum End {
 
 impl Relay {
     /// Creates the relay of the task that `waker` wakes. `inbox` holds the bytes that the client has sent so far.
-    pub fn new(worker: Rc<Worker>, client: Connection, subject: Box<str>, inbox: ReceiveBuffer, waker: Waker) -> Relay {
+    pub(crate) fn new(
+        worker: Rc<Worker>,
+        client: Connection,
+        subject: Box<str>,
+        inbox: ReceiveBuffer,
+        waker: Waker,
+    ) -> Relay {
         let key = worker.add_client(waker);
         let address = client.peer_addr().ip();
         let session = Session::new(key, address, &mut worker.pool.borrow_mut(), worker.now());
@@ -120,7 +126,7 @@ impl Relay {
     }
 
     /// Relays frames until the end.
-    pub async fn run(&mut self) -> End {
+    pub(crate) async fn run(&mut self) -> End {
         loop {
             match poll_fn(|cx| self.poll(cx)).await {
                 Some(end) => return end,
@@ -130,7 +136,7 @@ impl Relay {
     }
 
     /// Ends the session and closes both connections.
-    pub async fn close(self: Box<Self>, end: End) {
+    pub(crate) async fn close(self: Box<Self>, end: End) {
         let Relay {
             key,
             session,

@@ -10,7 +10,7 @@ use crate::link::{Link, queue_frame};
 use crate::worker::Worker;
 
 /// A client's connection, and the one to its member.
-pub struct Sockets {
+pub(crate) struct Sockets {
     pub worker: Rc<Worker>,
     pub client: Connection,
     /// The subject of the client's certificate, or an empty text.
@@ -28,13 +28,13 @@ pub struct Sockets {
 }
 
 /// The sockets, for a session that is given only the header of a reply.
-pub struct HeaderLinks<'s> {
+pub(crate) struct HeaderLinks<'s> {
     pub sockets: &'s mut Sockets,
     pub body: ReplyBody,
 }
 
 /// Where the body of a reply is while the session handles its header.
-pub enum ReplyBody {
+pub(crate) enum ReplyBody {
     /// It has been collected in these pieces, which are appended to the frame that the session sends to the client.
     Collected(Vec<Vec<u8>>),
     /// The client already has the whole reply, so the frame that the session sends is discarded.
@@ -43,7 +43,7 @@ pub enum ReplyBody {
 
 impl Sockets {
     /// Creates the sockets of a client that has no member yet. `subject` is that of its certificate, or empty.
-    pub fn new(worker: Rc<Worker>, client: Connection, subject: Box<str>) -> Sockets {
+    pub(crate) fn new(worker: Rc<Worker>, client: Connection, subject: Box<str>) -> Sockets {
         Sockets {
             worker,
             client,
@@ -57,7 +57,7 @@ impl Sockets {
     }
 
     /// Returns the number of bytes that wait for a client which can still receive them.
-    pub fn unsent_to_client(&self) -> usize {
+    pub(crate) fn unsent_to_client(&self) -> usize {
         if self.is_client_broken {
             0
         } else {
@@ -120,7 +120,7 @@ impl Links for HeaderLinks<'_> {
 
 /// Returns the PROXY protocol header for a client. The subject field is present even if it is empty, because its
 /// presence tells the member to ignore the proxy's own certificate.
-pub fn header(client: &Connection, subject: &str) -> Header {
+pub(crate) fn header(client: &Connection, subject: &str) -> Header {
     let peer = client.peer_addr();
     Header {
         addresses: Some((peer, client.local_addr().unwrap_or(peer))),

@@ -15,14 +15,14 @@ use crate::sockets::Sockets;
 const BUFFERS_DIVISOR: usize = 4;
 
 /// A reply that the client has in part.
-pub struct StreamedReply {
+pub(crate) struct StreamedReply {
     pub header: ReplyHeader,
     missing_bytes: usize,
 }
 
 impl StreamedReply {
     /// Returns the reply that `inbox` starts with, if its header has arrived and it is too long to hold.
-    pub fn find(inbox: &ReceiveBuffer, sockets: &Sockets) -> Option<Box<StreamedReply>> {
+    pub(crate) fn find(inbox: &ReceiveBuffer, sockets: &Sockets) -> Option<Box<StreamedReply>> {
         let worker = &sockets.worker;
         let reply_bytes_max = worker.config().options.max_reply_bytes as usize;
         let held_max = reply_bytes_max.min(worker.buffer_bytes_max() / BUFFERS_DIVISOR);
@@ -39,7 +39,7 @@ impl StreamedReply {
     }
 
     /// Moves the reply's next bytes from `inbox` to the client, and returns whether it is complete.
-    pub fn pass_on(&mut self, inbox: &mut ReceiveBuffer, sockets: &Sockets) -> bool {
+    pub(crate) fn pass_on(&mut self, inbox: &mut ReceiveBuffer, sockets: &Sockets) -> bool {
         let count = self.missing_bytes.min(inbox.bytes().len());
         if count > 0 && !sockets.is_client_broken {
             sockets.client.outbox().raw(&inbox.bytes()[..count]);

@@ -24,7 +24,7 @@ const PATH_OFFSET: usize = 12;
 const WATCH_FLAG_SET: u8 = 1;
 
 /// Warns if a client's frame shows that the client is a proxy, or that it may bypass this one.
-pub fn check_frame(worker: &Worker, client: IpAddr, frame: &[u8], is_handshake: bool) {
+pub(crate) fn check_frame(worker: &Worker, client: IpAddr, frame: &[u8], is_handshake: bool) {
     if is_handshake && ProxyHello::find(frame).is_some() {
         worker.warn(
             client,
@@ -40,7 +40,7 @@ pub fn check_frame(worker: &Worker, client: IpAddr, frame: &[u8], is_handshake: 
 }
 
 /// Warns when the members' `maxClientCnxns` becomes known, and each time the clients get closer to it.
-pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
+pub(crate) async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
     let mut throttle = LogThrottle::of_clients();
     // The usage and the number of safe clients at the last check.
     let mut previous = None;

@@ -33,7 +33,7 @@ const RECEIVE_BYTES: usize = 64 * 1024;
 const CHECK_FRAME_LEN_MAX: usize = 1 << 20;
 
 /// The state of one thread.
-pub struct Worker {
+pub(crate) struct Worker {
     pub pool: RefCell<Pool>,
     pub dialer: Dialer,
     pub client_handshakes: Handshakes,
@@ -68,7 +68,7 @@ struct Client {
 
 /// Why a client's task was woken, other than by its sockets or its timer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Notice {
+pub(crate) enum Notice {
     /// The pool has news for the session.
     Wake,
     /// The client must be dropped to free memory.
@@ -77,7 +77,7 @@ pub enum Notice {
 
 impl Worker {
     /// Creates the state of one of `threads` threads, with a pool that has no members yet.
-    pub fn new(config: Arc<Config>, threads: usize) -> Rc<Worker> {
+    pub(crate) fn new(config: Arc<Config>, threads: usize) -> Rc<Worker> {
         Rc::new(Worker {
             pool: RefCell::new(Pool::new(config.settings(threads), random::bits())),
             dialer: Dialer::new(buffer::Pool::receiving(RECEIVE_BYTES)),
@@ -98,12 +98,12 @@ impl Worker {
     }
 
     /// Borrows the current settings. Clone them to keep them across an await.
-    pub fn config(&self) -> Ref<'_, Arc<Config>> {
+    pub(crate) fn config(&self) -> Ref<'_, Arc<Config>> {
         self.config.borrow()
     }
 
     /// Applies reloaded settings, and has the member list derived again.
-    pub fn set_config(&self, config: Arc<Config>) {
+    pub(crate) fn set_config(&self, config: Arc<Config>) {
         self.pool.borrow_mut().set_settings(config.settings(self.threads));
         self.config.replace(config);
         self.is_list_stale.set(true);
@@ -111,27 +111,27 @@ impl Worker {
 
     /// Returns whether the member list must be derived again, and clears that flag. The list becomes stale when the
     /// settings or the ensemble's configuration change.
-    pub fn take_list_is_stale(&self) -> bool {
+    pub(crate) fn take_list_is_stale(&self) -> bool {
         self.is_list_stale.take()
     }
 
     /// Returns the time since the thread started, which is the clock of its pool and its sessions.
-    pub fn now(&self) -> Millis {
+    pub(crate) fn now(&self) -> Millis {
         Millis::new(runtime::since(self.started).as_millis() as i64)
     }
 
     /// Converts a time from [`Worker::now`] to an instant at which the runtime can set a timer.
-    pub fn to_instant(&self, time: Millis) -> Instant {
+    pub(crate) fn to_instant(&self, time: Millis) -> Instant {
         self.started + Duration::from_millis(time.to_i64().unsigned_abs())
     }
 
     /// Creates an empty receive buffer that uses the thread's buffer pool.
-    pub fn new_inbox(&self) -> ReceiveBuffer {
+    pub(crate) fn new_inbox(&self) -> ReceiveBuffer {
         ReceiveBuffer::new(&self.dialer.buffers)
     }
 
     /// Creates a link to a member, which connects as it is polled. `header` names the client, if there is one.
-    pub fn open_link(self: &Rc<Self>, target: Target, header: Header) -> Link {
+    pub(crate) fn open_link(self: &Rc<Self>, target: Target, header: Header) -> Link {
         let worker = Rc::clone(self);
         let config = Arc::clone(&self.config());
         let dial = async move { worker.dialer.dial(&config, &target, &header).await };
@@ -139,7 +139,7 @@ impl Worker {
     }
 
     /// Returns the thread's state for the metrics port.
-    pub fn report(&self) -> Report {
+    pub(crate) fn report(&self) -> Report {
         let pool = self.pool.borrow();
         Report {
             is_ready: pool.is_ready(),
@@ -152,7 +152,7 @@ impl Worker {
     }
 
     /// Counts a rejection, and logs it unless the same one was logged recently.
-    pub fn reject(&self, client: Option<IpAddr>, rejection: Rejection, cause: Option<&str>) {
+    pub(crate) fn reject(&self, client: Option<IpAddr>, rejection: Rejection, cause: Option<&str>) {
         self.counters.borrow_mut().rejections[rejection as usize] += 1;
         let client = client.map(|client| client.to_string());
         let reason = rejection.reason();
@@ -165,7 +165,7 @@ impl Worker {
 
     /// Logs a warning about a client, unless the same text was logged recently for any client. Many clients may have
     /// the same setup, and one example is enough.
-    pub fn warn(&self, client: IpAddr, text: &str) {
+    pub(crate) fn warn(&self, client: IpAddr, text: &str) {
         let no_detail = "";
         if self.client_log.borrow_mut().on_failed(text, no_detail, self.now()) {
             tracing::warn!(%client, "{text}");
@@ -173,7 +173,7 @@ impl Worker {
     }
 
     /// Logs why a connection to a member failed, unless the member simply closed it or this was logged recently.
-    pub fn log_link_error(&self, member: &str, error: &io::Error) {
+    pub(crate) fn log_link_error(&self, member: &str, error: &io::Error) {
         if let io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset = error.kind() {
             return;
         }
@@ -188,24 +188,24 @@ impl Worker {
 /// The clients' tasks.
 impl Worker {
     /// Registers the task of a client, and returns the key of its session.
-    pub fn add_client(&self, waker: Waker) -> SessionKey {
+    pub(crate) fn add_client(&self, waker: Waker) -> SessionKey {
         let index = self.clients.borrow_mut().insert(Client { waker, notice: None });
         SessionKey(index as u64)
     }
 
     /// Unregisters a client's task, and stops counting the `held_bytes` of its buffers.
-    pub fn remove_client(&self, key: SessionKey, held_bytes: usize) {
+    pub(crate) fn remove_client(&self, key: SessionKey, held_bytes: usize) {
         self.clients.borrow_mut().remove(key.0 as usize);
         self.memory.borrow_mut().update(key, held_bytes, 0);
     }
 
     /// Returns and clears the reason for which a client's task was woken, if there is one.
-    pub fn take_notice(&self, key: SessionKey) -> Option<Notice> {
+    pub(crate) fn take_notice(&self, key: SessionKey) -> Option<Notice> {
         self.clients.borrow_mut()[key.0 as usize].notice.take()
     }
 
     /// Records a change of a client's memory, and evicts clients if the thread's share is exceeded.
-    pub fn update_memory(&self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
+    pub(crate) fn update_memory(&self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
         let mut memory = self.memory.borrow_mut();
         memory.update(key, before_bytes, after_bytes);
         while let Some(key) = memory.evict(self.buffer_bytes_max()) {
@@ -214,17 +214,17 @@ impl Worker {
     }
 
     /// Returns whether there is memory for a large frame of a client that holds `own_bytes`.
-    pub fn has_room(&self, own_bytes: usize) -> bool {
+    pub(crate) fn has_room(&self, own_bytes: usize) -> bool {
         self.memory.borrow().has_room(own_bytes, self.buffer_bytes_max())
     }
 
     /// Returns whether clients must wait until evicted ones have freed their memory.
-    pub fn is_out_of_memory(&self) -> bool {
+    pub(crate) fn is_out_of_memory(&self) -> bool {
         self.memory.borrow().is_exhausted(self.buffer_bytes_max())
     }
 
     /// Completes when a client is evicted. Only that client's task is woken for it.
-    pub async fn evicted(&self, key: SessionKey) {
+    pub(crate) async fn evicted(&self, key: SessionKey) {
         let eviction = poll_fn(|_| match self.take_notice(key) {
             Some(Notice::Evicted) => Poll::Ready(()),
             Some(Notice::Wake) | None => Poll::Pending,
@@ -233,7 +233,7 @@ impl Worker {
     }
 
     /// Returns this thread's share of the memory for buffers.
-    pub fn buffer_bytes_max(&self) -> usize {
+    pub(crate) fn buffer_bytes_max(&self) -> usize {
         self.config().buffer_bytes_max / self.threads
     }
 
@@ -249,7 +249,7 @@ impl Worker {
 /// The pool's actions and health connections.
 impl Worker {
     /// Carries out the pool's actions. This must follow every call to the pool or to a session.
-    pub fn perform_actions(self: &Rc<Self>) {
+    pub(crate) fn perform_actions(self: &Rc<Self>) {
         while let Some(action) = self.pool.borrow_mut().next_action() {
             let mut checks = self.checks.borrow_mut();
             match action {
@@ -296,7 +296,7 @@ impl Worker {
     }
 
     /// Sends and receives on the health connections. Completes if anything has happened.
-    pub fn poll_checks(self: &Rc<Self>, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_checks(self: &Rc<Self>, cx: &mut Context<'_>) -> Poll<()> {
         self.check_waker.borrow_mut().clone_from(cx.waker());
         let names: Vec<_> = self.checks.borrow().keys().cloned().collect();
         let mut is_busy = false;

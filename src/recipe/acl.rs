@@ -5,7 +5,7 @@
 //!
 //! Invariant: a root that was found missing is created and read again, because another client may create it first.
 
-use client::znodes::parent;
+use client::path::parent;
 use client::{Acl, Client, ClientError, CreateMode};
 use tree::acl::perms;
 

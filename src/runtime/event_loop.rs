@@ -67,13 +67,13 @@ pub(crate) struct Registration {
 
 impl EventLoop {
     /// Creates a loop on io_uring that keeps polling for `spin` before it sleeps.
-    pub fn on_io_uring(spin: Duration) -> io::Result<Rc<EventLoop>> {
+    pub(crate) fn on_io_uring(spin: Duration) -> io::Result<Rc<EventLoop>> {
         let ring = Rc::new(RefCell::new(Ring::new()?));
         EventLoop::new(Poller::Uring(ring), spin)
     }
 
     /// Creates a loop on epoll that keeps polling for `spin` before it sleeps.
-    pub fn on_epoll(spin: Duration) -> io::Result<Rc<EventLoop>> {
+    pub(crate) fn on_epoll(spin: Duration) -> io::Result<Rc<EventLoop>> {
         let epoll = RefCell::new(Epoll::new()?);
         EventLoop::new(Poller::Epoll(epoll), spin)
     }
@@ -117,12 +117,12 @@ impl EventLoop {
 
     /// Returns the event loop that is running on this thread. `None` means that the driver is glommio, or that there is
     /// no executor.
-    pub fn current() -> Option<Rc<EventLoop>> {
+    pub(crate) fn current() -> Option<Rc<EventLoop>> {
         CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
     }
 
     /// Returns the ring of the event loop that is running on this thread, if it has one.
-    pub fn current_ring() -> Option<Rc<RefCell<Ring>>> {
+    pub(crate) fn current_ring() -> Option<Rc<RefCell<Ring>>> {
         match EventLoop::current()?.poller.as_ref()? {
             Poller::Uring(ring) => Some(Rc::clone(ring)),
             Poller::Epoll(_) => None,
@@ -130,7 +130,7 @@ impl EventLoop {
     }
 
     /// Runs `main` and all tasks until `main` completes, and then drops the remaining tasks.
-    pub fn run<T>(self: Rc<Self>, main: impl Future<Output = T>) -> T {
+    pub(crate) fn run<T>(self: Rc<Self>, main: impl Future<Output = T>) -> T {
         let _current = CurrentGuard::enter(&self);
         let output = self.run_until(main);
         self.scheduler.drop_tasks();
@@ -179,7 +179,7 @@ impl EventLoop {
     }
 
     /// Starts watching a socket.
-    pub fn register(self: Rc<Self>, socket: OwnedFd) -> io::Result<Registration> {
+    pub(crate) fn register(self: Rc<Self>, socket: OwnedFd) -> io::Result<Registration> {
         let source = Source::socket(socket);
         let key = self.poller().watch(&source)?;
         Ok(Registration {

@@ -138,7 +138,7 @@ impl File {
     ///
     /// # Panics
     /// If `range` is out of bounds.
-    pub async fn write_on_thread(
+    pub(crate) async fn write_on_thread(
         &self,
         buffer: Vec<u8>,
         range: Range<usize>,

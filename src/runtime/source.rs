@@ -36,12 +36,12 @@ pub(crate) struct Source {
 
 impl Source {
     /// Creates a source for a socket.
-    pub fn socket(fd: OwnedFd) -> Rc<Source> {
+    pub(crate) fn socket(fd: OwnedFd) -> Rc<Source> {
         Source::new(fd, EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP)
     }
 
     /// Creates a source whose only purpose is to end the loop's sleep.
-    pub fn wake_up(fd: OwnedFd) -> Rc<Source> {
+    pub(crate) fn wake_up(fd: OwnedFd) -> Rc<Source> {
         Source::new(fd, EventFlags::IN)
     }
 
@@ -59,7 +59,7 @@ impl Source {
     }
 
     /// Records an event, and wakes the tasks that wait for it.
-    pub fn on_event(&self, events: EventFlags) {
+    pub(crate) fn on_event(&self, events: EventFlags) {
         if events.intersects(ENDED) {
             self.has_ended.set(true);
         }
@@ -77,7 +77,11 @@ impl Source {
     }
 
     /// Calls the non-blocking `read` if the socket is readable. Otherwise wakes the task when it becomes readable.
-    pub fn poll_read<T>(&self, cx: &Context<'_>, read: impl FnOnce() -> Result<T, Errno>) -> Poll<io::Result<T>> {
+    pub(crate) fn poll_read<T>(
+        &self,
+        cx: &Context<'_>,
+        read: impl FnOnce() -> Result<T, Errno>,
+    ) -> Poll<io::Result<T>> {
         if self.is_readable.get() {
             match read() {
                 Err(Errno::AGAIN) => self.is_readable.set(false),
@@ -90,12 +94,16 @@ impl Source {
 
     /// Records that a read returned fewer bytes than it had room for, so that the next read would find nothing.
     /// A socket that has ended stays readable, because no further event would report the end.
-    pub fn on_drained(&self) {
+    pub(crate) fn on_drained(&self) {
         self.is_readable.set(self.has_ended.get());
     }
 
     /// Calls the non-blocking `write`. If it would block, wakes the task when the socket becomes writable.
-    pub fn poll_write<T>(&self, cx: &Context<'_>, write: impl FnOnce() -> Result<T, Errno>) -> Poll<io::Result<T>> {
+    pub(crate) fn poll_write<T>(
+        &self,
+        cx: &Context<'_>,
+        write: impl FnOnce() -> Result<T, Errno>,
+    ) -> Poll<io::Result<T>> {
         match write() {
             Err(Errno::AGAIN) => {
                 self.writer.replace(Some(cx.waker().clone()));

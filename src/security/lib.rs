@@ -5,5 +5,5 @@ pub mod auth;
 pub mod certificates;
 pub mod control;
 pub mod login;
-pub mod revocations;
+mod revocations;
 pub mod session_password;

@@ -6,12 +6,12 @@
 //! Invariant: shutdown follows the flow of messages. The replica stops accepting requests and waits for those in
 //! flight. It then sends `End` to the frontends and the log, which stop after receiving it.
 
-pub mod barrier;
+pub(crate) mod barrier;
 mod compaction;
 pub mod connections;
 mod founder;
-pub mod frontend_tasks;
-pub mod housekeeping;
+pub(crate) mod frontend_tasks;
+pub(crate) mod housekeeping;
 mod limits;
 mod member;
 pub(crate) mod polling;
@@ -20,7 +20,7 @@ mod roles;
 mod shutdown;
 mod space_keeper;
 pub mod turn;
-pub mod wiring;
+pub(crate) mod wiring;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -161,7 +161,11 @@ impl ExecutorContext {
 ///
 /// # Errors
 /// A role failed to start, or the server had to stop.
-pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
+pub(crate) async fn run_executor<H: Host>(
+    context: ExecutorContext,
+    wiring: Wiring,
+    dump: DumpEntry,
+) -> Result<(), RunError> {
     work::set_slice_halvings(H::limits().slice_halvings);
     runtime::spawn(release::serve_collections(context.shared.compaction.add_executor())).detach();
     let mailbox_room = Rc::new(Notify::default());

@@ -15,35 +15,35 @@
 //! Nothing here waits. The executor's tasks do all the awaiting.
 
 pub mod auth;
-pub mod connection;
+pub(crate) mod connection;
 pub(crate) mod context;
 mod control;
 mod digests;
 mod dispatch;
 mod eviction;
 mod extensions;
-pub mod four_letter;
+pub(crate) mod four_letter;
 mod from_replica;
 mod handshake;
 pub mod inspect;
 mod lease;
 mod output;
-pub mod pipeline;
-pub mod read;
+pub(crate) mod pipeline;
+pub(crate) mod read;
 mod recursive_delete;
 mod refusals;
-pub mod replay;
+pub(crate) mod replay;
 mod replica_stall;
-pub mod reply;
-pub mod request;
+pub(crate) mod reply;
+pub(crate) mod request;
 mod responder;
 mod rewatch;
 mod session_limit;
-pub mod settings;
+pub(crate) mod settings;
 mod sizes;
 #[cfg(test)]
 mod tests;
-pub mod throttle;
+pub(crate) mod throttle;
 mod watch_budget;
 mod watching;
 
@@ -215,7 +215,7 @@ impl Frontend {
     }
 
     /// Closes the connection if it has not finished its handshake by now.
-    pub fn expire_handshake(&mut self, id: ConnId) {
+    pub(crate) fn expire_handshake(&mut self, id: ConnId) {
         if let Some(conn) = self.conns.get(id)
             && conn.phase() == Phase::Handshake
         {
@@ -226,7 +226,7 @@ impl Frontend {
 
     /// Prefetches the nodes that the requests in `inboxes` will look up; see [`Tree::prefetch`]. Called once per
     /// receive. It is not called when a paused connection resumes, which would scan the same bytes repeatedly.
-    pub fn prefetch_received<'b>(&self, inboxes: impl Iterator<Item = &'b ReceiveBuffer>) {
+    pub(crate) fn prefetch_received<'b>(&self, inboxes: impl Iterator<Item = &'b ReceiveBuffer>) {
         let frame_len_max_bytes = self.context.settings.frame_len_max_bytes;
         let frames = inboxes.flat_map(|inbox| inbox.upcoming(frame_len_max_bytes));
         let paths = frames.filter_map(|frame| codec::request::peek_path(frame.get(HEADER_LEN..)?));
@@ -243,12 +243,12 @@ impl Frontend {
     }
 
     /// Records the latencies of the passes that have been made since `now`.
-    pub fn record_passes(&mut self, now: Now) {
+    pub(crate) fn record_passes(&mut self, now: Now) {
         self.stats.record_passes(now, &mut self.metrics);
     }
 
     /// Builds one slice of the replies that have waited, and frees one slice of what their views have left.
-    pub fn step_long_replies(&mut self, now: Now) {
+    pub(crate) fn step_long_replies(&mut self, now: Now) {
         for id in self.context.wakeups.drained.take() {
             if let Some(conn) = self.conns.get(id) {
                 self.budget.update(conn);
@@ -267,7 +267,7 @@ impl Frontend {
     }
 
     /// Ends a turn: sends replies to clients and messages to the replica.
-    pub fn end_turn(&mut self) {
+    pub(crate) fn end_turn(&mut self) {
         self.flush(VecDeque::pop_back);
         self.stats.end_turn(self.context.mode, &mut self.metrics);
         self.context.to_replica.dispatch();
@@ -298,7 +298,7 @@ impl Frontend {
 
     /// Keeps the sessions of paused connections alive. While memory is short, closes stalled connections.
     /// Also applies limits that have changed, and closes connections if the replica is stalled or the lease has ended.
-    pub fn check_connections(&mut self, now: Now) {
+    pub(crate) fn check_connections(&mut self, now: Now) {
         if let Some(limits) = self.context.shared.client_limits.get() {
             self.budget.set_limit(limits.connection_bytes, self.context.count);
             self.watch_budget.set_limit(limits.watches);
@@ -326,7 +326,7 @@ impl Frontend {
 
     /// Returns whether usage has been well below its peak for a while, so that free memory should be returned to the
     /// OS.
-    pub fn should_release_memory(&mut self, now: Now) -> bool {
+    pub(crate) fn should_release_memory(&mut self, now: Now) -> bool {
         self.budget.should_release(now)
     }
 
@@ -387,7 +387,7 @@ impl Frontend {
     }
 
     /// Closes every connection and wakes its reader, because the server is stopping.
-    pub fn finish_all(&mut self) {
+    pub(crate) fn finish_all(&mut self) {
         for conn in self.conns.iter_mut() {
             conn.close();
         }

@@ -17,7 +17,7 @@
 pub mod executor;
 pub mod frontend;
 pub mod link;
-pub mod log;
+mod log;
 pub mod mailbox;
 pub mod monitor;
 pub mod replica;

@@ -14,8 +14,8 @@
 //! - Every entry that arrives is eventually appended, in order, or the server exits without acknowledging it.
 //! - Entries are reported as durable before any result that depends on their durability.
 
-pub mod backup_retention;
-pub mod backup_source;
+pub(crate) mod backup_retention;
+pub(crate) mod backup_source;
 pub(crate) mod backup_start;
 mod commands;
 pub(crate) mod file_watch;
@@ -23,7 +23,7 @@ mod overlap;
 pub(crate) mod pacer;
 pub(crate) mod scrub;
 mod space;
-pub mod wait;
+pub(crate) mod wait;
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -243,7 +243,7 @@ where
 
     /// Processes entries and commands from the replica's mailbox, and notifies `ended` after the last one. Returns if
     /// the disk fails.
-    pub async fn take_entries(self, inlet: Inlet<ToLog>, ended: Rc<Notify>) {
+    pub(crate) async fn take_entries(self, inlet: Inlet<ToLog>, ended: Rc<Notify>) {
         while let Some(messages) = inlet.receive().await {
             for message in messages {
                 match message {

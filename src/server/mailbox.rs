@@ -25,13 +25,13 @@ use async_channel::{Receiver, Sender, TrySendError};
 use runtime::notify::Notify;
 
 /// The maximum number of batches in flight in one mailbox.
-pub const BATCHES_MAX: usize = 64;
+pub(crate) const BATCHES_MAX: usize = 64;
 
 /// The maximum number of messages in a batch. This is about 100 us of work, after which the receiver yields.
 pub const BATCH_LEN_MAX: usize = 128;
 
 /// A batch is closed once it reaches this size. A single message may be larger (`jute.maxbuffer`).
-pub const BATCH_MAX_BYTES: usize = 256 * 1024;
+pub(crate) const BATCH_MAX_BYTES: usize = 256 * 1024;
 
 /// Reports a message's heap size, which counts towards the mailbox's byte limits.
 pub trait Weigh {
@@ -108,7 +108,7 @@ pub enum MailboxEnds<T: Send + 'static> {
 
 impl<T: Send + 'static> MailboxEnds<T> {
     /// Creates a mailbox between two executors. Returns the sender's end and the receiver's end.
-    pub fn between_executors() -> (MailboxEnds<T>, MailboxEnds<T>) {
+    pub(crate) fn between_executors() -> (MailboxEnds<T>, MailboxEnds<T>) {
         let (sender, receiver) = async_channel::bounded(BATCHES_MAX);
         (MailboxEnds::Outlet(sender), MailboxEnds::Inlet(receiver))
     }
@@ -197,7 +197,7 @@ impl<T: Send + 'static> Outlet<T> {
 
     /// Whether a task on this executor has finished handling all posted messages, so that a direct call to its role
     /// overtakes none of them.
-    pub fn is_receiver_idle(&self) -> bool {
+    pub(crate) fn is_receiver_idle(&self) -> bool {
         match &self.0 {
             Sending::Near(near) => near.is_task_waiting.get() && near.queue.borrow().is_empty(),
             Sending::Far(_) => false,

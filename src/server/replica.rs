@@ -25,7 +25,7 @@ mod frontends;
 mod leading;
 mod learning;
 mod log_backlog;
-pub mod log_port;
+pub(crate) mod log_port;
 mod looking;
 pub mod member;
 #[cfg(test)]
@@ -34,7 +34,7 @@ mod reporting;
 mod requests;
 mod sessions;
 mod shutdown;
-pub mod snapshots;
+pub(crate) mod snapshots;
 mod space_wait;
 mod state;
 mod zab_handler;
@@ -203,7 +203,7 @@ impl Replica {
     }
 
     /// Prefetches the nodes that `messages` will access. See [`Tree::prefetch`].
-    pub fn prefetch_requests(&self, messages: &[ToReplica]) {
+    pub(crate) fn prefetch_requests(&self, messages: &[ToReplica]) {
         let paths = messages.iter().filter_map(|message| match message {
             ToReplica::Write(write) => codec::request::peek_path(&write.body),
             _ => None,
@@ -238,7 +238,7 @@ impl Replica {
     }
 
     /// Handles a message from the log role.
-    pub fn on_log(&mut self, report: FromLog, now: Now) {
+    pub(crate) fn on_log(&mut self, report: FromLog, now: Now) {
         self.announcer.on_log(&report, &mut self.metrics, now);
         if let FromLog::Durable {
             upto,
@@ -270,7 +270,7 @@ impl Replica {
     }
 
     /// Returns how long a member may sleep before its next tick, unless its alarm is notified.
-    pub fn time_to_next_tick(&mut self, now: Now) -> Duration {
+    pub(crate) fn time_to_next_tick(&mut self, now: Now) -> Duration {
         match &mut self.ensemble {
             Some(ensemble) => ensemble.member.time_to_next_tick(now),
             None => Duration::MAX,
@@ -285,7 +285,7 @@ impl Replica {
     }
 
     /// Runs a member's timers.
-    pub fn on_member_tick(&mut self, now: Now) {
+    pub(crate) fn on_member_tick(&mut self, now: Now) {
         self.with_zab(now, |zab| zab.on_tick());
         self.observe_stall(now);
     }
@@ -380,7 +380,7 @@ impl Replica {
     }
 
     /// Whether the log or a mailbox is so far behind that requests from frontends must wait.
-    pub fn is_congested(&self) -> bool {
+    pub(crate) fn is_congested(&self) -> bool {
         self.is_behind()
             || self.db.is_mailbox_full()
             || self.member().is_some_and(|member| member.link().is_full())

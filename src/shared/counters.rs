@@ -74,7 +74,7 @@ impl Counters {
     }
 
     /// Adds the admin thread's counters to `metrics`.
-    pub fn count_into(&self, metrics: &mut Metrics) {
+    pub(crate) fn count_into(&self, metrics: &mut Metrics) {
         for (counter, count) in ADMIN_COUNTERS.iter().zip(&self.admin) {
             metrics.count(*counter, count.load(Ordering::Relaxed));
         }

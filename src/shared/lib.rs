@@ -8,12 +8,12 @@
 //! An ordinary request costs only relaxed loads here.
 
 pub mod channels;
-pub mod client_limits;
-pub mod commit_point;
+mod client_limits;
+mod commit_point;
 pub mod compaction;
 mod connection_counts;
 mod counters;
-pub mod data_limit;
+mod data_limit;
 pub mod disk_space;
 mod durable_report;
 pub mod file_guard;

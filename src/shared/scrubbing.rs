@@ -59,7 +59,7 @@ impl Scrubbing {
     }
 
     /// Adds the scrubber's counters to `metrics`.
-    pub fn count_into(&self, metrics: &mut Metrics) {
+    pub(crate) fn count_into(&self, metrics: &mut Metrics) {
         metrics.count(Counter::ScrubBytes, self.bytes.load(Ordering::Relaxed));
         metrics.count(Counter::ScrubPasses, self.passes.load(Ordering::Relaxed));
         metrics.count(Counter::ScrubDamagedFiles, self.damaged_files.load(Ordering::Relaxed));

@@ -21,12 +21,12 @@ pub fn host_name() -> String {
 }
 
 /// Returns the kernel's release, as `uname -r` prints it.
-pub fn kernel_release() -> String {
+pub(crate) fn kernel_release() -> String {
     rustix::system::uname().release().to_string_lossy().into_owned()
 }
 
 /// Returns the architecture under the name that Java gives it.
-pub fn java_arch() -> &'static str {
+pub(crate) fn java_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         other => other,
@@ -65,7 +65,7 @@ fn look_up_user() -> User {
 ///
 /// Since Linux 6.2, the size of `/proc/self/fd` is that number. On older kernels this function must list the directory,
 /// which takes longer with each descriptor, so an executor must not call it.
-pub fn open_descriptors() -> i64 {
+pub(crate) fn open_descriptors() -> i64 {
     const DIRECTORY: &str = "/proc/self/fd";
     match fs::metadata(DIRECTORY).map(|directory| directory.len()) {
         Ok(count @ 1..) => count.cast_signed(),

@@ -93,7 +93,7 @@ pub struct ConnSessionStatus {
 }
 
 /// Formats an address and port as Java prints a socket address: `/1.2.3.4:5`.
-pub fn java_socket(peer: SocketAddr) -> String {
+pub(crate) fn java_socket(peer: SocketAddr) -> String {
     let address = java_address(peer.ip());
     if address.contains(':') {
         format!("/[{address}]:{}", peer.port())

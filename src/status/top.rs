@@ -32,7 +32,7 @@ const ENTRIES_MAX: usize = 64;
 /// Maximum stored path length in bytes. Longer paths are truncated.
 const PATH_LEN_MAX: usize = 200;
 /// The number of levels of the tree, from the root down, whose subtrees are counted.
-pub const SUBTREE_LEVELS: usize = 16;
+pub(crate) const SUBTREE_LEVELS: usize = 16;
 /// Maximum number of samples that wait for their replies on one connection. A full pipeline has about half as many.
 const PENDING_MAX: usize = 512;
 /// This many bytes have the same weight as one request.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use jiff::{Span, SpanRelativeTo};
 
 /// The longest duration, about 136 years. It can be added to any clock without overflow.
-pub const DURATION_MAX: Duration = Duration::from_secs(u32::MAX as u64);
+pub(crate) const DURATION_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// A text is not a duration, is negative, or is longer than [`DURATION_MAX`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

@@ -134,7 +134,7 @@ pub(super) fn parse(certificate: &[u8]) -> Option<X509Certificate<'_>> {
 impl Roots {
     /// Selects the authorities of a trust store. Version 1 has no extension that could forbid issuing, so it is
     /// allowed, as in Java.
-    pub fn new(trusted: &[CertificateDer<'static>]) -> Roots {
+    pub(crate) fn new(trusted: &[CertificateDer<'static>]) -> Roots {
         let mut roots: HashMap<_, Vec<_>> = HashMap::new();
         for entry in trusted {
             let Some(parsed) = parse(entry) else { continue };
@@ -147,7 +147,7 @@ impl Roots {
     }
 
     /// Returns the first valid path: `end_entity`, some of `intermediates`, and a root.
-    pub fn path<'c>(
+    pub(crate) fn path<'c>(
         &'c self,
         end_entity: &'c [u8],
         intermediates: &'c [CertificateDer<'_>],

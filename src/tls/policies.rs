@@ -38,7 +38,7 @@ enum CertificateKind {
 
 impl<'c> Policies<'c> {
     /// Returns the state below a root, whose own extensions are ignored.
-    pub fn new() -> Policies<'c> {
+    pub(crate) fn new() -> Policies<'c> {
         let never = u32::MAX;
         Policies {
             expected: [ANY_POLICY].into(),
@@ -49,7 +49,7 @@ impl<'c> Policies<'c> {
     }
 
     /// Adds the next authority on the way from the root to the peer. The error describes the rule that it violates.
-    pub fn add_authority(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
+    pub(crate) fn add_authority(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
         let kind = if name::is_self_issued(authority) {
             CertificateKind::Rollover
         } else {
@@ -63,7 +63,7 @@ impl<'c> Policies<'c> {
     }
 
     /// Adds the peer's certificate, which ends the path. The error describes the rule that it violates.
-    pub fn add_peer(&mut self, peer: &'c X509Certificate<'_>) -> Result<(), &'static str> {
+    pub(crate) fn add_peer(&mut self, peer: &'c X509Certificate<'_>) -> Result<(), &'static str> {
         self.keep_listed(peer, CertificateKind::Ordinary)?;
         self.update_counters(peer);
         self.check_required()

@@ -138,7 +138,7 @@ impl Effects {
     }
 
     /// Returns the session that was closed. The caller closes its connection, if this server has it.
-    pub fn closed_session(&self) -> Option<SessionId> {
+    pub(crate) fn closed_session(&self) -> Option<SessionId> {
         self.closed_session
     }
 

@@ -61,12 +61,12 @@ impl OwnerRules {
     }
 
     /// Encodes `ttl_ms`, which prep has validated, as an owner. The 3.5.3 layout is never written.
-    pub fn ttl_owner(self, ttl_ms: i64) -> i64 {
+    pub(crate) fn ttl_owner(self, ttl_ms: i64) -> i64 {
         (EXTENDED_MASK as i64) | (ttl_ms & TTL_MAX_MS)
     }
 
     /// Returns the owner as clients see it: a session id or 0.
-    pub fn visible_owner(self, stored: i64) -> i64 {
+    pub(crate) fn visible_owner(self, stored: i64) -> i64 {
         match self.classify(stored) {
             Owner::Session(session) => session,
             Owner::None | Owner::Container | Owner::Ttl(_) => 0,

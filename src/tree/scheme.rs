@@ -108,7 +108,7 @@ impl Schemes {
     /// # Errors
     /// `InvalidAcl`, or `MarshallingError` for a null id in a scheme that uses ids, and for a null that ZooKeeper would
     /// hit while removing duplicates.
-    pub fn fix_up(
+    pub(crate) fn fix_up(
         &self,
         tree: &Tree,
         requested: Option<&[AclEntry<'_>]>,
@@ -249,7 +249,7 @@ fn is_digest_id(id: &str) -> bool {
 }
 
 /// Returns whether `id` is `service[/host]@realm`, or any name without a realm.
-pub fn is_kerberos_name(id: &str) -> bool {
+pub(crate) fn is_kerberos_name(id: &str) -> bool {
     let Some((principal, realm)) = id.split_once('@') else {
         return true;
     };

@@ -53,7 +53,7 @@ impl SessionState {
     ///
     /// # Errors
     /// `EphemeralOnLocalSession`, or the error of [`SessionState::check`].
-    pub fn check_global(self) -> Result<(), Code> {
+    pub(crate) fn check_global(self) -> Result<(), Code> {
         if self == SessionState::Local {
             Err(Code::EphemeralOnLocalSession)
         } else {
@@ -260,7 +260,7 @@ impl SessionTracker {
     }
 
     /// Returns the time at which the next session expires.
-    pub fn next_expiry(&self) -> Option<Millis> {
+    pub(crate) fn next_expiry(&self) -> Option<Millis> {
         self.buckets.first_key_value().map(|(&expiry, _)| Millis::new(expiry))
     }
 

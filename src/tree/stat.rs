@@ -62,7 +62,7 @@ impl StatPersisted {
 
     /// Returns the stat's input to the digest: big-endian, in `DigestCalculator`'s field order, where `pzxid` is third.
     #[inline]
-    pub fn digest_bytes(&self) -> [u8; Self::DIGEST_LEN] {
+    pub(crate) fn digest_bytes(&self) -> [u8; Self::DIGEST_LEN] {
         // The five longs come first, then the three ints, and then the owner.
         const INTS_START: usize = 5 * size_of::<i64>();
         const OWNER_START: usize = INTS_START + 3 * size_of::<i32>();
@@ -83,7 +83,7 @@ impl StatPersisted {
     }
 
     /// Converts to the stat that clients see. `visible_owner` is the session of an ephemeral, or else 0.
-    pub fn to_stat(&self, visible_owner: i64, data_length: usize, child_count: u32) -> Stat {
+    pub(crate) fn to_stat(&self, visible_owner: i64, data_length: usize, child_count: u32) -> Stat {
         Stat {
             czxid: self.czxid,
             mzxid: self.mzxid,

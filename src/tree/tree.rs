@@ -223,12 +223,12 @@ impl Tree {
     }
 
     /// Returns the number of containers.
-    pub fn container_count(&self) -> usize {
+    pub(crate) fn container_count(&self) -> usize {
         self.store.owned().containers().len()
     }
 
     /// Returns the number of TTL nodes.
-    pub fn ttl_count(&self) -> usize {
+    pub(crate) fn ttl_count(&self) -> usize {
         self.store.owned().ttls().len()
     }
 

@@ -55,7 +55,7 @@ impl Txn {
 
     /// Returns whether this is a *retirement*, after which the session also accepts its computed password. ZooKeeper
     /// and earlier versions of Ringkeeper take it for a failed write.
-    pub fn is_retirement(&self) -> bool {
+    pub(crate) fn is_retirement(&self) -> bool {
         self.cxid == RETIREMENT_CXID && self.op == TxnOp::rejected(RETIREMENT_CODE)
     }
 }

@@ -333,7 +333,7 @@ impl Election {
     }
 
     /// Records that the failure detector suspects `sid`. The election does not wait for it until it is heard again.
-    pub fn on_suspect(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionAction>) {
+    pub(crate) fn on_suspect(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionAction>) {
         self.on_reachable(sid, UNREACHABLE, now, out);
     }
 
@@ -369,7 +369,7 @@ impl Election {
 
     /// Reports `epoch` in future votes, once this server leads it or has adopted its history. All members must report
     /// the same epoch, because a server that joins late looks for a quorum of equal votes.
-    pub fn refresh_epoch(&mut self, epoch: Epoch) {
+    pub(crate) fn refresh_epoch(&mut self, epoch: Epoch) {
         self.current_vote.epoch = epoch.to_u32().into();
     }
 
@@ -389,7 +389,7 @@ impl Election {
     }
 
     /// Sets the epochs that this server has saved.
-    pub fn set_epochs(&mut self, epochs: Epochs) {
+    pub(crate) fn set_epochs(&mut self, epochs: Epochs) {
         self.epochs = epochs;
     }
 
@@ -443,7 +443,7 @@ impl Election {
     }
 
     /// Accepts `leader` without an election, because a reconfiguration designated it.
-    pub fn designate(&mut self, leader: Sid, last: Zxid) {
+    pub(crate) fn designate(&mut self, leader: Sid, last: Zxid) {
         self.current_vote = Vote {
             // A successor has no epoch until it is active.
             epoch: -1,

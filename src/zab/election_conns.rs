@@ -222,7 +222,7 @@ impl ElectionConnManager {
     }
 
     /// Records that the election has ended, so that lost connections are no longer redialled.
-    pub fn on_election_ended(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
+    pub(crate) fn on_election_ended(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
         self.on_looking(false, now, out);
     }
 

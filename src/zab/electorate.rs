@@ -91,7 +91,7 @@ impl Electorate {
 
     /// Proposes the first version of an unversioned configuration. Called by the first leader of an ensemble with
     /// reconfiguration enabled.
-    pub fn begin_versions(&mut self, epoch: Epoch) {
+    pub(crate) fn begin_versions(&mut self, epoch: Epoch) {
         let is_unversioned = self.committed.version() == 0 && self.proposed.is_none();
         if self.is_dynamic() && is_unversioned {
             let version = Zxid::new(epoch, 0).to_u64();

@@ -15,7 +15,7 @@ use crate::settings::ZabLimits;
 
 /// The maximum number of cached entries. The last entry and uncommitted entries are always kept. ZooKeeper keeps 500,
 /// but a restarting member usually misses more.
-pub const CACHED_ENTRIES_MAX: usize = 50_000;
+pub(crate) const CACHED_ENTRIES_MAX: usize = 50_000;
 /// An entry expires after one to two of these intervals, so that a quiet member does not keep the memory of a burst.
 pub const EXPIRY_INTERVAL_MS: i64 = 15_000;
 /// Expiry stops within both of these bounds, so that a member that has missed little does not need the leader's disk.
@@ -67,13 +67,13 @@ impl History {
     }
 
     /// Sets the maximum size of the cache in bytes.
-    pub fn with_cache_bytes(self, bytes_max: usize) -> History {
+    pub(crate) fn with_cache_bytes(self, bytes_max: usize) -> History {
         History { bytes_max, ..self }
     }
 
     /// Returns the maximum bytes in flight to one learner. It is a fraction of the cache, so that a learner that keeps
     /// up is served from memory.
-    pub fn window_bytes(&self) -> usize {
+    pub(crate) fn window_bytes(&self) -> usize {
         self.bytes_max / 4
     }
 

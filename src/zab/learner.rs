@@ -240,7 +240,7 @@ impl Learner {
 
     /// Shortens the connect deadline after a handover, so that an election follows soon if it fails. A successor always
     /// runs Ringkeeper.
-    pub fn limit_deadline(&mut self, until: Millis) {
+    pub(crate) fn limit_deadline(&mut self, until: Millis) {
         self.give_up_at = self.give_up_at.min(until);
         self.expect_ringkeeper();
     }
@@ -256,7 +256,7 @@ impl Learner {
     }
 
     /// Returns whether ending the term would discard a snapshot that is not yet adopted.
-    pub fn is_adopting(&self) -> bool {
+    pub(crate) fn is_adopting(&self) -> bool {
         self.is_adopting || self.stage == LearnerStage::Loading
     }
 

@@ -68,7 +68,7 @@ impl DataOrigin {
 
     /// Downgrades a decided id to tentative, for a term in which no quorum stores it.
     #[must_use]
-    pub const fn to_tentative(self) -> DataOrigin {
+    pub(crate) const fn to_tentative(self) -> DataOrigin {
         if let DataOrigin::Decided(id) = self {
             DataOrigin::Tentative(id)
         } else {

@@ -82,7 +82,7 @@ impl QuorumVerifier {
     }
 
     /// Returns whether `sids` contains a quorum. Order, duplicates and non-voters are ignored.
-    pub fn contains_quorum(&self, sids: impl IntoIterator<Item = Sid>) -> bool {
+    pub(crate) fn contains_quorum(&self, sids: impl IntoIterator<Item = Sid>) -> bool {
         let sids: BTreeSet<Sid> = sids.into_iter().collect();
         self.is_quorum(|sid| sids.contains(&sid))
     }

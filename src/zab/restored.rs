@@ -39,7 +39,7 @@ pub const EPOCH_GAP: u32 = 1 << 16;
 /// A difference of more than half of [`EPOCH_GAP`] between two epochs is interpreted as a restore. This gap is an
 /// eighth of it, so three such skips stay below that threshold. After four skips, a member whose data is older than all
 /// of them, and has no decided id, can be mistaken for a member with data from before a restore.
-pub const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
+pub(crate) const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
 
 /// Epochs that `ringkeeper recover` skips. It exceeds half of [`EPOCH_GAP`], so that data from before the recovery is
 /// recognised without an id, unless the lost members held more than [`RECOVERY_EPOCH_GAP`] further elections.

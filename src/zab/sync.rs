@@ -109,7 +109,7 @@ pub fn decide(learner: Zxid, commit_point: Zxid, history: &History, is_ringkeepe
 }
 
 /// Chooses the plan from the result of a lookup in the log on disk.
-pub fn decide_from_log(learner: Zxid, located: LogLookup, is_ringkeeper: bool) -> SyncPlan {
+pub(crate) fn decide_from_log(learner: Zxid, located: LogLookup, is_ringkeeper: bool) -> SyncPlan {
     match located.floor {
         Some(floor) if !located.is_long => decide_between(learner, floor, located.next, is_ringkeeper),
         _ => SyncPlan::Snap,

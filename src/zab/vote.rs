@@ -138,7 +138,7 @@ pub(crate) struct CountedVote {
 
 impl CountedVote {
     /// Returns the vote of `notification`.
-    pub fn new(notification: &Notification) -> CountedVote {
+    pub(crate) fn new(notification: &Notification) -> CountedVote {
         CountedVote {
             vote: notification.vote,
             round: notification.round,
@@ -149,7 +149,7 @@ impl CountedVote {
     }
 
     /// Returns the vote of `notification` as if an old server had sent it, for the tally of the current round.
-    pub fn without_version(notification: &Notification) -> CountedVote {
+    pub(crate) fn without_version(notification: &Notification) -> CountedVote {
         CountedVote {
             version: VERSION_WITHOUT_EPOCH,
             ..CountedVote::new(notification)
@@ -161,7 +161,7 @@ impl CountedVote {
     /// If either sender is looking, the whole vote and the round must be equal. If both have a leader, only the leader
     /// and its epoch must be, since they may have joined in different rounds and with different zxids. Old servers do
     /// not report their epoch, so for them only the leader is compared.
-    pub fn agrees(&self, other: &CountedVote) -> bool {
+    pub(crate) fn agrees(&self, other: &CountedVote) -> bool {
         if self.state == PeerState::Looking || other.state == PeerState::Looking {
             return self.vote == other.vote && self.round == other.round;
         }

@@ -58,7 +58,7 @@ pub(super) struct Extent {
 impl<F: DiskFile> Chunk<F> {
     /// Starts an empty batch at the end of the active segment. The first batch of a segment also carries the segment's
     /// `header`. The buffer has room for at least `room_len` bytes of records.
-    pub fn open(active: &Active<F>, header: Option<Header>, room_len: usize) -> Chunk<F> {
+    pub(crate) fn open(active: &Active<F>, header: Option<Header>, room_len: usize) -> Chunk<F> {
         let (file_offset, batch_at) = match header {
             Some(_) => (0, BATCHES_AT as usize),
             None => (block_down(active.cursor.offset), active.tail.len()),
@@ -90,7 +90,7 @@ impl<F: DiskFile> Chunk<F> {
     }
 
     /// Starts a batch that gets no records, at the end of a segment whose header is already part of an earlier batch.
-    pub fn open_empty(active: &Active<F>) -> Chunk<F> {
+    pub(crate) fn open_empty(active: &Active<F>) -> Chunk<F> {
         Chunk::open(active, None, 0)
     }
 
@@ -107,7 +107,7 @@ impl<F: DiskFile> Chunk<F> {
     }
 
     /// Encodes a record at the end of the batch. `len` is its encoded length.
-    pub fn push(&mut self, seq: u64, parts: &[&[u8]], len: usize) {
+    pub(crate) fn push(&mut self, seq: u64, parts: &[&[u8]], len: usize) {
         self.reserve(len);
         let room = &mut self.buffer.as_mut()[self.used..self.used + len];
         self.chain = record::encode_record(self.chain, seq, parts, room);
@@ -117,12 +117,12 @@ impl<F: DiskFile> Chunk<F> {
     }
 
     /// Returns the number of bytes between the start of the batch and the next block boundary.
-    pub fn distance_to_block(&self) -> u64 {
+    pub(crate) fn distance_to_block(&self) -> u64 {
         block_up(self.batch_at as u64) - self.batch_at as u64
     }
 
     /// Moves the batch to the next block boundary, so that its write covers no byte of an earlier batch.
-    pub fn move_to_block(&mut self) {
+    pub(crate) fn move_to_block(&mut self) {
         let gap = self.distance_to_block();
         self.buffer.as_mut().copy_within(self.batch_at..self.used, 0);
         self.file_offset += self.batch_at as u64 + gap;
@@ -132,12 +132,12 @@ impl<F: DiskFile> Chunk<F> {
     }
 
     /// Returns the number of unused bytes between the previous batch and this one.
-    pub fn gap(&self) -> u64 {
+    pub(crate) fn gap(&self) -> u64 {
         self.gap.into()
     }
 
     /// Returns what the log has to record once the batch is durable. The batch must be sealed.
-    pub fn extent(&self) -> Extent {
+    pub(crate) fn extent(&self) -> Extent {
         let end = Position {
             index: self.segment_id.index,
             offset: self.end(),
@@ -155,17 +155,17 @@ impl<F: DiskFile> Chunk<F> {
     }
 
     /// Returns the file offset at which the batch starts.
-    pub fn start(&self) -> u64 {
+    pub(crate) fn start(&self) -> u64 {
         self.file_offset + self.batch_at as u64
     }
 
     /// Returns the file offset at which the batch ends.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.file_offset + self.used as u64
     }
 
     /// Completes the header and pads the last block. Returns the number of bytes to write, a multiple of [`BLOCK`].
-    pub fn seal(&mut self, durable: Position, committed_seq: u64) -> usize {
+    pub(crate) fn seal(&mut self, durable: Position, committed_seq: u64) -> usize {
         let batch = Batch {
             segment_id: self.segment_id,
             durable,
@@ -194,17 +194,17 @@ impl<F: DiskFile> Chunk<F> {
     }
 
     /// Returns its encoded records.
-    pub fn records(&self) -> &[u8] {
+    pub(crate) fn records(&self) -> &[u8] {
         &self.buffer.as_ref()[self.batch_at + BATCH_HEADER_LEN..self.used]
     }
 
     /// Returns the length of its records, in bytes.
-    pub fn records_len(&self) -> usize {
+    pub(crate) fn records_len(&self) -> usize {
         self.used - self.batch_at - BATCH_HEADER_LEN
     }
 
     /// Returns the bytes of its last, partial block, which the next batch shares.
-    pub fn tail(&self) -> &[u8] {
+    pub(crate) fn tail(&self) -> &[u8] {
         &self.buffer.as_ref()[block_down(self.used as u64) as usize..self.used]
     }
 }

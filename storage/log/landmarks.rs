@@ -24,7 +24,7 @@ pub(crate) struct Landmark {
 
 impl Landmark {
     /// Creates the landmark of the batch whose `header` is stored `at` this position.
-    pub fn new(at: Position, header: &[u8]) -> Landmark {
+    pub(crate) fn new(at: Position, header: &[u8]) -> Landmark {
         let bytes = *header.first_chunk().expect("a batch header is longer");
         Landmark { at, bytes }
     }
@@ -50,7 +50,7 @@ pub(crate) struct Landmarks {
 
 impl Landmarks {
     /// Records the next durable batch.
-    pub fn push(&mut self, landmark: Landmark) {
+    pub(crate) fn push(&mut self, landmark: Landmark) {
         let Some(previous) = self.newest.replace(landmark) else {
             return;
         };
@@ -64,19 +64,19 @@ impl Landmarks {
     }
 
     /// Returns the batches to compare in segment `index`.
-    pub fn in_segment(&self, index: u64) -> impl Iterator<Item = &Landmark> {
+    pub(crate) fn in_segment(&self, index: u64) -> impl Iterator<Item = &Landmark> {
         let recent = self.left.iter().chain(&self.sampled).chain(&self.newest);
         let recent = recent.filter(move |landmark| landmark.at.index == index);
         self.settled.get(&index).into_iter().chain(recent)
     }
 
     /// Returns the batch to pass to [`settle`](Landmarks::settle) after a comparison that begins now.
-    pub fn last_sampled(&self) -> Option<Landmark> {
+    pub(crate) fn last_sampled(&self) -> Option<Landmark> {
         self.sampled.last().or(self.left.last()).copied()
     }
 
     /// Keeps only the last batch of each segment among those up to `landmark`.
-    pub fn settle(&mut self, landmark: Landmark) {
+    pub(crate) fn settle(&mut self, landmark: Landmark) {
         let compared_count = self.left.partition_point(|other| other.at <= landmark.at);
         for compared in self.left.drain(..compared_count).chain([landmark]) {
             let settled = self.settled.entry(compared.at.index).or_insert(compared);
@@ -89,7 +89,7 @@ impl Landmarks {
     }
 
     /// Forgets the segments before `index`.
-    pub fn forget_before(&mut self, index: u64) {
+    pub(crate) fn forget_before(&mut self, index: u64) {
         self.settled = self.settled.split_off(&index);
     }
 

@@ -57,7 +57,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// See [`ReadError`]. It is `Purged` if `seq` is below [`oldest`](Log::oldest).
-    pub fn read_after(&self, seq: u64) -> Result<LogCursor<D>, ReadError> {
+    pub(crate) fn read_after(&self, seq: u64) -> Result<LogCursor<D>, ReadError> {
         run_blocking(self.cursor_after(seq, Wait::Blocking))
     }
 

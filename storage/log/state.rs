@@ -104,7 +104,12 @@ pub(super) enum ChunkKind {
 impl<F: DiskFile> State<F> {
     /// Creates the state of a log that is durable up to the cursor of `active`. It keeps that segment's format, unless
     /// that is newer than `format_max`.
-    pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, needs_proof: bool, format_max: Format) -> State<F> {
+    pub(crate) fn new(
+        active: Active<F>,
+        segments: VecDeque<SegmentInfo>,
+        needs_proof: bool,
+        format_max: Format,
+    ) -> State<F> {
         let last = *segments.back().expect("a log has a segment");
         assert_eq!(
             last.index, active.segment_id.index,
@@ -339,13 +344,13 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Returns the unbroken run of segments that ends with the active one.
-    pub fn readable(&self) -> impl DoubleEndedIterator<Item = &SegmentInfo> {
+    pub(crate) fn readable(&self) -> impl DoubleEndedIterator<Item = &SegmentInfo> {
         let first = self.segments.iter().rposition(|info| !info.linked).unwrap_or(0);
         self.segments.range(first..)
     }
 
     /// Returns the seq before the first readable record.
-    pub fn oldest(&self) -> u64 {
+    pub(crate) fn oldest(&self) -> u64 {
         self.readable().next().expect("a log has a segment").prev_seq
     }
 
@@ -361,7 +366,7 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Returns whether a cursor has this segment mapped.
-    pub fn is_pinned(&self, index: u64) -> bool {
+    pub(crate) fn is_pinned(&self, index: u64) -> bool {
         self.pins.iter().any(|pin| pin.index == index && pin.is_held())
     }
 

@@ -24,7 +24,7 @@ impl MemDisk {
     }
 
     /// Like [`hold_syncs`](MemDisk::hold_syncs), but lets the next `count` syncs complete.
-    pub fn hold_syncs_after(&self, count: usize) {
+    pub(crate) fn hold_syncs_after(&self, count: usize) {
         self.inner.borrow_mut().syncs_until_hold = Some(count);
     }
 

@@ -314,7 +314,7 @@ impl MemDisk {
     /// # Panics
     /// If `choose(n)` is not below `n`.
     #[must_use]
-    pub fn crash_with(&self, mut choose: impl FnMut(usize) -> usize) -> MemDisk {
+    pub(crate) fn crash_with(&self, mut choose: impl FnMut(usize) -> usize) -> MemDisk {
         let inner = self.inner.borrow();
         let mut durable = Durable::now(&inner);
         for op in std::mem::take(&mut durable.unsynced) {

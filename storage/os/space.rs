@@ -45,7 +45,7 @@ pub(super) struct SpaceTracker {
 impl SpaceTracker {
     /// Returns the free space of a file system. While a write is waiting for space, it is zero, whatever the file
     /// system reports.
-    pub fn free(&self, statistics: &StatFs) -> Option<FreeSpace> {
+    pub(crate) fn free(&self, statistics: &StatFs) -> Option<FreeSpace> {
         // ramfs is unlimited, and reports zero blocks.
         if statistics.f_blocks == 0 {
             return None;
@@ -67,7 +67,7 @@ impl SpaceTracker {
 
     /// Sleeps before a write to `path` is retried. On the first wait of a write, logs an error and stores a guard in
     /// `waiting`.
-    pub async fn wait<'r>(&'r self, waiting: &mut Option<Waiting<'r>>, path: &Path, error: &io::Error) {
+    pub(crate) async fn wait<'r>(&'r self, waiting: &mut Option<Waiting<'r>>, path: &Path, error: &io::Error) {
         if waiting.is_none() {
             tracing::error!(
                 "cannot overwrite {}, because the copy-on-write file system has no free space: {error}. The \

@@ -74,7 +74,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
     /// Starts a scan over segments whose lengths add up to `total_bytes`.
     ///
     /// `visit` receives the seq and the payload of each record. `report` receives the bytes read and `total_bytes`.
-    pub fn new(from_seq: u64, total_bytes: u64, visit: V, report: P) -> Walk<V, P> {
+    pub(crate) fn new(from_seq: u64, total_bytes: u64, visit: V, report: P) -> Walk<V, P> {
         let progress = Progress {
             report,
             total_bytes,
@@ -92,12 +92,12 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
     }
 
     /// Returns the number of records that were passed to the caller.
-    pub fn visited_records(&self) -> u64 {
+    pub(crate) fn visited_records(&self) -> u64 {
         self.visited_records
     }
 
     /// Reads the segments, checks that each one follows its predecessor, and returns the end of the last.
-    pub fn segments<M: DiskMap>(&mut self, used: Vec<MappedSegment<M>>) -> Result<End, LogScanError> {
+    pub(crate) fn segments<M: DiskMap>(&mut self, used: Vec<MappedSegment<M>>) -> Result<End, LogScanError> {
         let mut end: Option<End> = None;
         let successors: Vec<Header> = used.iter().skip(1).map(|used| used.header).collect();
         for (at, segment) in used.into_iter().enumerate() {

@@ -42,7 +42,7 @@ pub(super) struct DirectReader<'a> {
 
 impl<'a> DirectReader<'a> {
     /// Opens a file, of which nothing after `end` will be requested.
-    pub fn open(
+    pub(crate) fn open(
         path: &'a Path,
         end: Option<u64>,
         on_read: &'a mut dyn FnMut(u64),
@@ -77,12 +77,12 @@ impl<'a> DirectReader<'a> {
     }
 
     /// Returns the length that the file had when it was opened.
-    pub fn file_len(&self) -> u64 {
+    pub(crate) fn file_len(&self) -> u64 {
         self.file_len
     }
 
     /// Returns the bytes in `range`. Consecutive ranges are read from the disk only once.
-    pub fn read(&mut self, range: Range<u64>) -> Result<&[u8], VerifyError> {
+    pub(crate) fn read(&mut self, range: Range<u64>) -> Result<&[u8], VerifyError> {
         if !(self.window_at..=self.window_end()).contains(&range.start) {
             self.window.clear();
             self.window_at = block_down(range.start);

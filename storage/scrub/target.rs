@@ -35,7 +35,7 @@ impl ScrubTarget {
 
 impl Reader<'_> {
     /// Returns the length that the file had when it was opened.
-    pub fn file_len(&self) -> u64 {
+    pub(crate) fn file_len(&self) -> u64 {
         match self {
             Reader::OnDisk(file) => file.file_len(),
             Reader::InMemory { bytes, .. } => bytes.len() as u64,
@@ -43,7 +43,7 @@ impl Reader<'_> {
     }
 
     /// Returns the bytes in `range`.
-    pub fn read(&mut self, range: Range<u64>) -> Result<&[u8], VerifyError> {
+    pub(crate) fn read(&mut self, range: Range<u64>) -> Result<&[u8], VerifyError> {
         match self {
             Reader::OnDisk(file) => file.read(range),
             Reader::InMemory { path, bytes } if range.end > bytes.len() as u64 => {

@@ -105,7 +105,7 @@ const fn damage_at(offset: usize, reason: &'static str) -> DamageAt {
 
 impl DamageAt {
     /// Returns the error for this damage in the file at `path`.
-    pub fn in_file(self, path: &Path) -> SnapshotError {
+    pub(crate) fn in_file(self, path: &Path) -> SnapshotError {
         SnapshotError::Damaged {
             path: path.to_owned(),
             offset: self.offset as u64,
@@ -193,7 +193,7 @@ impl<M: DiskMap> SnapshotReader<M> {
 impl ChunkScan {
     /// Verifies the header, trailer and footer of a file of `len` bytes. `head` holds at least its first block and
     /// `tail` at least its last [`TAIL_LEN_MAX`] bytes, or all of a shorter file.
-    pub fn new(head: &[u8], tail: &[u8], len: usize) -> Result<ChunkScan, DamageAt> {
+    pub(crate) fn new(head: &[u8], tail: &[u8], len: usize) -> Result<ChunkScan, DamageAt> {
         let layout = read_layout(head, tail, len)?;
         Ok(ChunkScan {
             layout,
@@ -205,12 +205,12 @@ impl ChunkScan {
     }
 
     /// Returns the seq in the header.
-    pub fn seq(&self) -> u64 {
+    pub(crate) fn seq(&self) -> u64 {
         self.layout.seq
     }
 
     /// Returns where the next chunk is stored in the file, or `None` after the last.
-    pub fn next_range(&self) -> Option<Range<usize>> {
+    pub(crate) fn next_range(&self) -> Option<Range<usize>> {
         if self.finished {
             return None;
         }
@@ -222,7 +222,7 @@ impl ChunkScan {
     }
 
     /// Verifies the bytes in [`next_range`](ChunkScan::next_range), moves past them, and returns their payload.
-    pub fn check<'a>(&mut self, chunk: &'a [u8]) -> Result<&'a [u8], DamageAt> {
+    pub(crate) fn check<'a>(&mut self, chunk: &'a [u8]) -> Result<&'a [u8], DamageAt> {
         let at = self.next_at();
         let (header, body) = chunk
             .split_at_checked(CHUNK_HEADER_LEN)

@@ -90,13 +90,13 @@ impl MapEntry {
 
 /// The registration of a map with the SIGBUS handler. It must be dropped before the map is unmapped.
 #[derive(Debug)]
-pub struct MapRegistration {
+pub(crate) struct MapRegistration {
     entry: &'static MapEntry,
 }
 
 impl MapRegistration {
     /// Registers the map that consists of these bytes.
-    pub fn register(map: &[u8]) -> io::Result<MapRegistration> {
+    pub(crate) fn register(map: &[u8]) -> io::Result<MapRegistration> {
         install_handler();
         let range = map.as_ptr_range();
         let start = range.start.expose_provenance();
@@ -114,7 +114,7 @@ impl MapRegistration {
 
     /// Returns the offset of the first page that was accessed and could not be read. It covers all reads before this
     /// call.
-    pub fn lost(&self) -> Option<u64> {
+    pub(crate) fn lost(&self) -> Option<u64> {
         // Earlier reads must not be reordered after the load. This is free on x86.
         fence(Ordering::Acquire);
         let lost = self.entry.lost.load(Ordering::Relaxed);
@@ -130,7 +130,7 @@ impl Drop for MapRegistration {
 }
 
 /// Returns the kernel's page size, in bytes.
-pub fn page_len() -> usize {
+pub(crate) fn page_len() -> usize {
     // SAFETY: the call only returns a number.
     let len = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     usize::try_from(len).expect("the page size is positive")

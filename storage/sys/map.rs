@@ -90,7 +90,7 @@ impl ReadMap {
 
     /// Creates a map of `bytes` in which the pages at the offsets `losses` are unreadable, to simulate disk errors in
     /// tests.
-    pub fn with_losses(bytes: &[u8], losses: &[usize]) -> io::Result<ReadMap> {
+    pub(crate) fn with_losses(bytes: &[u8], losses: &[usize]) -> io::Result<ReadMap> {
         let memory = || memfd_create("losses", MemfdFlags::CLOEXEC).map(File::from);
         let mut file = memory()?;
         let empty_file = memory()?;
@@ -132,7 +132,7 @@ impl DiskMap for ReadMap {
 }
 
 /// A writable map of a whole file. Stores are written to the file.
-pub struct WriteMap {
+pub(crate) struct WriteMap {
     /// Dropped first, as in [`ReadMap`].
     registration: MapRegistration,
     map: MmapMut,
@@ -140,7 +140,7 @@ pub struct WriteMap {
 
 impl WriteMap {
     /// Maps the file, whose blocks must be allocated.
-    pub fn open(path: &Path) -> io::Result<WriteMap> {
+    pub(crate) fn open(path: &Path) -> io::Result<WriteMap> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         // SAFETY:
         // - SIGBUS cannot kill the process, as in `ReadMap`. A store to a lost page goes to an anonymous page instead
@@ -158,7 +158,7 @@ impl WriteMap {
     ///
     /// # Errors
     /// A page was lost. Neither earlier nor later stores to it reach the file.
-    pub fn check(&self) -> io::Result<()> {
+    pub(crate) fn check(&self) -> io::Result<()> {
         match self.registration.lost() {
             None => Ok(()),
             Some(offset) => Err(io::Error::other(format!("cannot write at byte {offset}: {UNREADABLE}"))),

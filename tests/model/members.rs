@@ -7,10 +7,10 @@
 //!
 //! A function that takes a step returns `None` if that step is not possible in the given state.
 
-pub mod lists;
-pub mod log;
+pub(crate) mod lists;
+pub(crate) mod log;
 mod properties;
-pub mod state;
+pub(crate) mod state;
 mod tests;
 
 use stateright::{Model, Property};

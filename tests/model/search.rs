@@ -10,7 +10,7 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 /// Asserts that every invariant holds in all states, and that each `sometimes` property holds in one.
 ///
 /// `states` is the expected number of states. It reveals a change that makes the search smaller by accident.
-pub fn assert_safe<M>(model: M, states: usize)
+pub(crate) fn assert_safe<M>(model: M, states: usize)
 where
     M: Model<State: Hash + Clone + Debug + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
     M: Send + Sync + 'static,
@@ -43,7 +43,7 @@ where
 }
 
 /// Asserts that a reachable state violates `invariant`, and prints the shortest path to such a state.
-pub fn assert_violates<M>(model: M, invariant: &'static str)
+pub(crate) fn assert_violates<M>(model: M, invariant: &'static str)
 where
     M: Model<State: Hash + Clone + Debug + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
     M: Send + Sync + 'static,

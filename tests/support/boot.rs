@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 static BOOTING: AtomicUsize = AtomicUsize::new(0);
 
 /// Exists while a ZooKeeper server has been started, but has not answered yet.
-pub struct BootingJvm(());
+pub(crate) struct BootingJvm(());
 
 impl BootingJvm {
     /// Records a boot until the value is dropped.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         BOOTING.fetch_add(1, Ordering::Relaxed);
         Self(())
     }
 
     /// Returns whether any thread of this process waits for a JVM to boot.
-    pub fn exists() -> bool {
+    pub(crate) fn exists() -> bool {
         BOOTING.load(Ordering::Relaxed) > 0
     }
 }

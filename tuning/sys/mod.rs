@@ -1,3 +1,3 @@
 //! The crate's only unsafe code, with one file per kernel facility.
 
-pub mod ring;
+pub(crate) mod ring;

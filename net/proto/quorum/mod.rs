@@ -12,8 +12,8 @@
 //!
 //! The meaning and order of packets are handled elsewhere, as is the stream after SNAP, which is not a packet.
 
-pub mod decode;
-pub mod packet;
+pub(crate) mod decode;
+pub(crate) mod packet;
 pub mod payload;
 
 pub use decode::{Decoder, FramingError, Limits, fuzz_quorum};

@@ -29,7 +29,7 @@ pub struct Readings<'r> {
 type Figure = fn(&Readings<'_>) -> Option<f64>;
 
 /// The figures by name. Rates are per second, and stages are in us.
-pub const FIGURES: [(&str, Figure); 11] = [
+pub(crate) const FIGURES: [(&str, Figure); 11] = [
     ("requests", |readings| readings.requests()),
     ("connections", |readings| Some(readings.now.connections as f64)),
     ("outstanding", |readings| Some(readings.now.outstanding as f64)),
@@ -71,7 +71,7 @@ impl Readings<'_> {
 }
 
 /// Returns the reading of this server.
-pub fn own_reading(status: &StatusReport) -> ServerStats {
+pub(crate) fn own_reading(status: &StatusReport) -> ServerStats {
     let mut metrics = status.gauges.clone();
     families::write_mntr(&status.metrics, &mut metrics);
     let summary = report::srvr(&status.summary) + &status::text::write_refusal(status);
@@ -92,7 +92,7 @@ pub fn metric<T: FromStr>(stats: &ServerStats, name: &str) -> Option<T> {
 }
 
 /// Rounds a figure to one decimal, which keeps the JSON short.
-pub fn round_to_tenth(value: f64) -> f64 {
+pub(crate) fn round_to_tenth(value: f64) -> f64 {
     (value * 10.0).round() / 10.0
 }
 

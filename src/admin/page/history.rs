@@ -222,7 +222,7 @@ fn server_json(config: &Config, report: &StatusReport, state: &State) -> Value {
 }
 
 /// Polls the server and the other members until the process exits.
-pub async fn poll_server(admin: Arc<AdminState>) {
+pub(crate) async fn poll_server(admin: Arc<AdminState>) {
     let history = &admin.record;
     let started = Instant::now();
     let mut previous: Option<PreviousPoll> = None;

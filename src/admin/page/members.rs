@@ -137,7 +137,7 @@ struct MemberPoll {
 pub type MemberRow = (Sid, Vec<Option<f64>>);
 
 /// Returns the names of the figures in a [`MemberRow`].
-pub fn row_names() -> impl Iterator<Item = &'static str> {
+pub(crate) fn row_names() -> impl Iterator<Item = &'static str> {
     FIGURES.iter().map(|(name, _)| *name).chain(["lag"])
 }
 
@@ -228,7 +228,7 @@ fn since_ms(reading: &Reading, previous: Option<&MemberPoll>, had_election: bool
 }
 
 /// Returns whether the serving members form a quorum that the loss of one member could break.
-pub fn is_quorum_at_risk(config: &Config, report: &StatusReport, polls: &PolledMembers) -> bool {
+pub(crate) fn is_quorum_at_risk(config: &Config, report: &StatusReport, polls: &PolledMembers) -> bool {
     let Some(ensemble) = ensemble(config, report) else {
         return false;
     };

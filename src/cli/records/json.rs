@@ -107,7 +107,7 @@ impl ExportedLine {
     }
 
     /// Parses a line.
-    pub fn from_json(line: &str) -> Result<ExportedLine, RecordError> {
+    pub(crate) fn from_json(line: &str) -> Result<ExportedLine, RecordError> {
         // A parsed token needs many times the memory of its text, so the limit is checked first.
         if line.len() > METADATA_LEN_MAX && len_without_data(line) > METADATA_LEN_MAX {
             return Err(RecordError::TooLong);
@@ -152,7 +152,7 @@ impl ZnodeRecord {
     ///
     /// # Errors
     /// A key is unknown, repeated or has an invalid value. Ignoring it could leave a znode without its ACL or its data.
-    pub fn from_json(line: &str) -> Result<ZnodeRecord, RecordError> {
+    pub(crate) fn from_json(line: &str) -> Result<ZnodeRecord, RecordError> {
         ExportedLine::from_json(line).map(|line| line.znode.record)
     }
 }

@@ -100,7 +100,7 @@ impl Editor {
     }
 
     /// Prints `text` above the line being edited.
-    pub fn show_above(&self, text: String) {
+    pub(crate) fn show_above(&self, text: String) {
         match &mut *self.printer.borrow_mut() {
             // A failure to print cannot be reported anywhere.
             Some(printer) => drop(printer.print(escape(text.as_bytes()) + "\n")),

@@ -21,7 +21,7 @@ enum Hash {
 
 /// A consistent hash ring over a list of backends.
 #[derive(Clone, Debug, Default)]
-pub struct Ring {
+pub(crate) struct Ring {
     hash: Hash,
     /// The sorted points, each with the index of its backend.
     points: Vec<(u32, usize)>,
@@ -30,7 +30,7 @@ pub struct Ring {
 
 impl Ring {
     /// Builds the ring that nginx's `hash … consistent` uses.
-    pub fn crc32<'n>(list: impl Iterator<Item = (&'n str, u32)>) -> Ring {
+    pub(crate) fn crc32<'n>(list: impl Iterator<Item = (&'n str, u32)>) -> Ring {
         let mut points = Vec::new();
         let mut backend_count = 0;
         for (index, (name, weight)) in list.enumerate() {
@@ -54,7 +54,7 @@ impl Ring {
     }
 
     /// Builds the ring that libketama uses.
-    pub fn md5<'n>(list: impl Iterator<Item = (&'n str, u32)>) -> Ring {
+    pub(crate) fn md5<'n>(list: impl Iterator<Item = (&'n str, u32)>) -> Ring {
         let list: Vec<(&str, u32)> = list.collect();
         let total: u64 = list.iter().map(|(_, weight)| u64::from(*weight)).sum();
         let mut points = Vec::new();
@@ -83,7 +83,7 @@ impl Ring {
     }
 
     /// Returns the backend indices in order of preference for `key`.
-    pub fn backends_for(&self, key: &[u8]) -> Vec<usize> {
+    pub(crate) fn backends_for(&self, key: &[u8]) -> Vec<usize> {
         let hash = match self.hash {
             Hash::Crc32 => crc32fast::hash(key),
             Hash::Md5 => little_endian(&Md5::digest(key)[..4]),

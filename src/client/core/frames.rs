@@ -26,7 +26,7 @@ fn set_len(frame: &mut [u8]) {
 }
 
 /// Encodes a record as a frame without a request header.
-pub fn bare<'a>(record: &impl Record<'a>) -> Vec<u8> {
+pub(crate) fn bare<'a>(record: &impl Record<'a>) -> Vec<u8> {
     with_len(|writer| record.encode(writer))
 }
 
@@ -64,12 +64,12 @@ pub(super) fn control_frame(request: &ControlRequest) -> Vec<u8> {
 }
 
 /// Writes the xid into an encoded frame.
-pub fn set_xid(frame: &mut [u8], xid: i32) {
+pub(crate) fn set_xid(frame: &mut [u8], xid: i32) {
     frame[HEADER_LEN..][..size_of::<i32>()].copy_from_slice(&xid.to_be_bytes());
 }
 
 /// Encodes an auth packet with the client's credentials.
-pub fn auth_frame(scheme: &str, secret: &[u8]) -> Vec<u8> {
+pub(crate) fn auth_frame(scheme: &str, secret: &[u8]) -> Vec<u8> {
     let packet = AuthPacket {
         auth_type: 0,
         scheme: Some(scheme.into()),
@@ -79,13 +79,13 @@ pub fn auth_frame(scheme: &str, secret: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes one step of a SASL exchange.
-pub fn sasl_frame(token: &[u8]) -> Vec<u8> {
+pub(crate) fn sasl_frame(token: &[u8]) -> Vec<u8> {
     framed(0, &Request::Sasl(SaslRequest { token: Some(token) }))
 }
 
 /// The effect of a request on the client's watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchEffect {
+pub(crate) enum WatchEffect {
     /// Sets a watch of this kind.
     Sets(WatchKind),
     /// Removes watches of these kinds.
@@ -93,7 +93,7 @@ pub enum WatchEffect {
 }
 
 /// Returns the effect of a request on the watches, and the path that it affects.
-pub fn effect_of(request: &Request<'_>) -> Option<(WatchEffect, Box<str>)> {
+pub(crate) fn effect_of(request: &Request<'_>) -> Option<(WatchEffect, Box<str>)> {
     let (effect, path) = match request {
         Request::GetData(request) if request.watch => (WatchEffect::Sets(WatchKind::Data), &request.path),
         Request::Exists(request) if request.watch => (WatchEffect::Sets(WatchKind::Exist), &request.path),

@@ -63,7 +63,7 @@ pub(super) enum Reach {
 
 impl Reach {
     /// Returns how far `request` travels if it succeeds.
-    pub fn of(request: &Request<'_>) -> Reach {
+    pub(crate) fn of(request: &Request<'_>) -> Reach {
         match request {
             Request::Sync(_) => Reach::Leader,
             Request::Multi(_) | Request::Create2(_) => Reach::Quorum(Millis::default()),
@@ -74,7 +74,7 @@ impl Reach {
     /// Returns how far the request is proven to have travelled, given the error code and the record of its reply. A
     /// failed request counts only as `Member`, because the error may come from the member alone, or may mean that the
     /// session has expired.
-    pub fn answered(self, code: i32, record: &[u8]) -> Reach {
+    pub(crate) fn answered(self, code: i32, record: &[u8]) -> Reach {
         if code == 0 && !record.starts_with(&FAILED_MULTI) {
             self
         } else {
@@ -117,7 +117,7 @@ pub(super) struct Lease {
 
 impl Lease {
     /// Starts over on a new connection, whose handshake was sent at `sent`.
-    pub fn on_handshake(&mut self, sent: Millis, timeout_ms: i64, is_same_session: bool) {
+    pub(crate) fn on_handshake(&mut self, sent: Millis, timeout_ms: i64, is_same_session: bool) {
         self.answers.clear();
         self.attempts = 0;
 
@@ -135,20 +135,20 @@ impl Lease {
     }
 
     /// Ends the lease, because the session is being closed.
-    pub fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         self.is_given_up = true;
     }
 
     /// Called when a request is sent. For a write, stores the current value of `reported` in `reach`. The commit of the
     /// write proves only that the leader has received the reports that preceded the write.
-    pub fn on_send(&self, reach: &mut Reach) {
+    pub(crate) fn on_send(&self, reach: &mut Reach) {
         if let Reach::Quorum(reported) = reach {
             *reported = self.reported;
         }
     }
 
     /// Advances the proof with the answer to a request that was sent at `sent`.
-    pub fn on_answer(&mut self, reach: Reach, sent: Millis, now: Millis) {
+    pub(crate) fn on_answer(&mut self, reach: Reach, sent: Millis, now: Millis) {
         // Step 3: a commit proves that the leader has received the activity that was reported before the write.
         if let Reach::Quorum(reported) = reach {
             self.until = self.until.max(lease_end(reported, self.timeout_ms));
@@ -181,7 +181,7 @@ impl Lease {
 
     /// Counts a connection attempt, and returns its time limit. A member that is cut off accepts connections and never
     /// completes the handshake, so the first attempt at each other member is short.
-    pub fn begin_attempt(&mut self, usual_ms: i64, server_count: usize) -> i64 {
+    pub(crate) fn begin_attempt(&mut self, usual_ms: i64, server_count: usize) -> i64 {
         self.attempts += 1;
         let is_hurried = self.is_needed && self.attempts < server_count;
         if is_hurried && let Some(round_trip_ms) = self.answers.iter().map(|trip| trip.duration_ms()).min() {
@@ -194,7 +194,7 @@ impl Lease {
     }
 
     /// Returns how long the client may be silent before it sends a ping.
-    pub fn ping_interval_ms(&self) -> i64 {
+    pub(crate) fn ping_interval_ms(&self) -> i64 {
         let pings = if self.is_needed { PINGS_FOR_LEASE } else { PINGS };
         self.timeout_ms / pings
     }

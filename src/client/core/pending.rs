@@ -53,7 +53,7 @@ pub(super) struct SentRequest {
 
 impl PendingRequest {
     /// Creates a request whose content the core does not know. It sets no watch, and proves nothing for the lease.
-    pub fn opaque(id: RequestId) -> PendingRequest {
+    pub(crate) fn opaque(id: RequestId) -> PendingRequest {
         PendingRequest {
             id: Some(id),
             watch: None,
@@ -66,7 +66,7 @@ impl PendingRequest {
     }
 
     /// Reports the outcome, unless the caller has cancelled the request.
-    pub fn complete(self, outcome: Result<Reply, Failure>, out: &mut Vec<Action>) {
+    pub(crate) fn complete(self, outcome: Result<Reply, Failure>, out: &mut Vec<Action>) {
         if let Some(id) = self.id {
             out.push(Action::Answer(id, outcome));
         }

@@ -25,7 +25,7 @@ pub(super) struct SilenceLimit {
 
 impl SilenceLimit {
     /// Returns how long the server may be silent: two thirds of the session timeout, or a multiple of that for a page.
-    pub fn limit_ms(&self, session_timeout_ms: i64, awaited: Awaited) -> i64 {
+    pub(crate) fn limit_ms(&self, session_timeout_ms: i64, awaited: Awaited) -> i64 {
         let usual_ms = session_timeout_ms * 2 / 3;
         if awaited == Awaited::Page {
             usual_ms << self.doublings
@@ -35,7 +35,7 @@ impl SilenceLimit {
     }
 
     /// Records that the server was silent for too long.
-    pub fn on_exceeded(&mut self, awaited: Awaited) {
+    pub(crate) fn on_exceeded(&mut self, awaited: Awaited) {
         if awaited == Awaited::Page {
             self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
         }

@@ -20,7 +20,7 @@ pub(super) struct SizeLimit {
 impl SizeLimit {
     /// Records that the server has closed the connection. `len` is the length of the longest request that was in
     /// flight.
-    pub fn on_loss(&mut self, len: u32) {
+    pub(crate) fn on_loss(&mut self, len: u32) {
         if len >= SUSPECT_LEN_MIN {
             self.suspect_len = if self.losses == 0 {
                 len
@@ -32,7 +32,7 @@ impl SizeLimit {
     }
 
     /// Records that the server has answered a request of this length.
-    pub fn on_answer(&mut self, len: u32) {
+    pub(crate) fn on_answer(&mut self, len: u32) {
         if len >= self.suspect_len {
             self.losses = 0;
         }
@@ -40,7 +40,7 @@ impl SizeLimit {
 
     /// Returns whether a request of this length is rejected. A rejection resets the count, because the losses may have
     /// had another cause.
-    pub fn take_rejection(&mut self, len: u32) -> bool {
+    pub(crate) fn take_rejection(&mut self, len: u32) -> bool {
         let is_rejected = self.losses >= LOSSES_MAX && len >= self.suspect_len;
         if is_rejected {
             self.losses = 0;

@@ -23,7 +23,7 @@ pub(super) struct WritableProbe {
 
 impl WritableProbe {
     /// Schedules the first probe of a connection that starts serving at `now`.
-    pub fn first(now: Millis) -> WritableProbe {
+    pub(crate) fn first(now: Millis) -> WritableProbe {
         WritableProbe {
             due: now.plus(PROBE_INTERVAL_MIN_MS),
             interval_ms: PROBE_INTERVAL_MIN_MS,

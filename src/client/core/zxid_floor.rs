@@ -19,23 +19,23 @@ pub(super) struct ZxidFloor {
 
 impl ZxidFloor {
     /// Raises the floor to what the lost session has seen.
-    pub fn on_session_lost(&mut self, last_zxid_seen: i64) {
+    pub(crate) fn on_session_lost(&mut self, last_zxid_seen: i64) {
         self.zxid = self.zxid.max(last_zxid_seen);
     }
 
     /// Switches to the other kind of round, after every server has failed.
-    pub fn on_round_failed(&mut self) {
+    pub(crate) fn on_round_failed(&mut self) {
         self.needs_writable = self.zxid > 0 && !self.needs_writable;
     }
 
     /// Returns the zxid to present to a server that may be read-only, or `None` if this round must not accept one.
-    pub fn for_read_only_server(&self) -> Option<i64> {
+    pub(crate) fn for_read_only_server(&self) -> Option<i64> {
         (!self.needs_writable).then_some(self.zxid)
     }
 
     /// Resets the floor, because a server has granted a session. Returns the zxid that this session counts as seen: the
     /// floor if the server is read-only, and 0 otherwise.
-    pub fn on_session(&mut self, is_read_only: bool) -> i64 {
+    pub(crate) fn on_session(&mut self, is_read_only: bool) -> i64 {
         let floor = std::mem::take(self);
         if is_read_only { floor.zxid } else { 0 }
     }

@@ -25,7 +25,7 @@ pub(crate) struct Tasks {
 
 impl Tasks {
     /// Polls every task.
-    pub fn poll(&mut self, context: &mut Context<'_>) {
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         while let Poll::Ready(Some(task)) = self.spawned.poll_next(context) {
             self.running.push(task);
         }

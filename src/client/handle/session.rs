@@ -113,7 +113,7 @@ pub(super) struct Listener {
 impl Shared {
     /// Creates the state of a client that has not connected yet. With a `clock`, each lock of the session reads the
     /// time.
-    pub fn new(core: Core, now: Millis, seed: u64, tls: Option<Tls>, clock: Option<fn() -> Millis>) -> Shared {
+    pub(crate) fn new(core: Core, now: Millis, seed: u64, tls: Option<Tls>, clock: Option<fn() -> Millis>) -> Shared {
         let session = Session {
             core,
             now,
@@ -149,7 +149,7 @@ impl Shared {
     }
 
     /// Locks the session. Use `update` instead for a change that must wake a future or the driver.
-    pub fn lock(&self) -> MutexGuard<'_, Session> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Session> {
         let mut session = self.session.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(clock) = self.clock {
             session.now = clock();
@@ -158,7 +158,7 @@ impl Shared {
     }
 
     /// Changes the session, and then wakes the futures that the change concerns.
-    pub fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
         let mut session = self.lock();
         let result = change(&mut session);
         let wakes = take(&mut session.wakes);
@@ -191,12 +191,15 @@ impl Shared {
     }
 
     /// Calls `check` now and after each change, until it returns a value.
-    pub fn when<T>(&self, check: impl FnMut(&mut Session) -> Option<T>) -> impl Future<Output = T> {
+    pub(crate) fn when<T>(&self, check: impl FnMut(&mut Session) -> Option<T>) -> impl Future<Output = T> {
         self.check_until_some(&self.changed, check)
     }
 
     /// Calls `submit` now and whenever the core may have room, until it returns a value.
-    pub fn when_there_is_room<T>(&self, submit: impl FnMut(&mut Session) -> Option<T>) -> impl Future<Output = T> {
+    pub(crate) fn when_there_is_room<T>(
+        &self,
+        submit: impl FnMut(&mut Session) -> Option<T>,
+    ) -> impl Future<Output = T> {
         self.check_until_some(&self.room, submit)
     }
 
@@ -231,7 +234,7 @@ impl Shared {
 
 impl Session {
     /// Submits a request, unless too many are outstanding.
-    pub fn try_submit(
+    pub(crate) fn try_submit(
         &mut self,
         request: &Request<'_>,
         suffix: &[u8],
@@ -256,13 +259,16 @@ impl Session {
     }
 
     /// Returns why a running server has refused the session, if it has done so recently.
-    pub fn current_refusal(&self) -> Option<&str> {
+    pub(crate) fn current_refusal(&self) -> Option<&str> {
         let refusal = self.refusal.as_ref()?;
         (self.now < refusal.valid_until).then_some(&*refusal.cause)
     }
 
     /// Like [`try_submit`](Session::try_submit), for a control request.
-    pub fn try_submit_control(&mut self, request: &ControlRequest) -> Option<(RequestId, oneshot::Receiver<Answer>)> {
+    pub(crate) fn try_submit_control(
+        &mut self,
+        request: &ControlRequest,
+    ) -> Option<(RequestId, oneshot::Receiver<Answer>)> {
         if !self.core.has_room() {
             return None;
         }
@@ -276,13 +282,13 @@ impl Session {
 
     /// Cancels a request, and returns the sender of its reply. The caller must drop the sender only after it has
     /// released the mutex, because dropping it may call a waker.
-    pub fn forget(&mut self, id: RequestId) -> Option<oneshot::Sender<Answer>> {
+    pub(crate) fn forget(&mut self, id: RequestId) -> Option<oneshot::Sender<Answer>> {
         self.core.forget(id);
         self.callers.remove(&id)
     }
 
     /// Calls a method of the core with the current time, and dispatches the resulting actions.
-    pub fn with_core<T>(&mut self, act: impl FnOnce(&mut Core, Millis, &mut Vec<Action>) -> T) -> T {
+    pub(crate) fn with_core<T>(&mut self, act: impl FnOnce(&mut Core, Millis, &mut Vec<Action>) -> T) -> T {
         let mut out = Vec::new();
         let result = act(&mut self.core, self.now, &mut out);
         self.dispatch(out);
@@ -290,7 +296,7 @@ impl Session {
     }
 
     /// Returns whether `deadline` has passed. If not, the waiters are woken when it does.
-    pub fn check_deadline(&mut self, deadline: Millis) -> bool {
+    pub(crate) fn check_deadline(&mut self, deadline: Millis) -> bool {
         if self.now < deadline && self.alarm.is_none_or(|alarm| deadline < alarm) {
             self.alarm = Some(deadline);
             self.wakes.driver = true;

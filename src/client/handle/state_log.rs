@@ -21,7 +21,7 @@ pub(super) struct StateLog {
 
 impl StateLog {
     /// Creates a log whose only state, at position 0, is `initial`.
-    pub fn new(initial: State) -> StateLog {
+    pub(crate) fn new(initial: State) -> StateLog {
         StateLog {
             states: [initial].into(),
             first: 0,
@@ -30,7 +30,7 @@ impl StateLog {
     }
 
     /// Appends a state, and drops the oldest if the log is full.
-    pub fn push(&mut self, state: State) {
+    pub(crate) fn push(&mut self, state: State) {
         if self.states.len() == STATES_MAX {
             let dropped = self.states.pop_front();
             if dropped == Some(State::Lost) {
@@ -42,12 +42,12 @@ impl StateLog {
     }
 
     /// Returns the position of the current state.
-    pub fn current(&self) -> u64 {
+    pub(crate) fn current(&self) -> u64 {
         self.first + self.states.len() as u64 - 1
     }
 
     /// Returns the state for a reader at `position`, and the reader's next position.
-    pub fn read(&self, position: u64) -> Option<(State, u64)> {
+    pub(crate) fn read(&self, position: u64) -> Option<(State, u64)> {
         if self.dropped_loss.is_some_and(|loss| position <= loss) {
             return Some((State::Lost, self.first));
         }

@@ -59,7 +59,7 @@ pub(super) struct Link {
 
 impl Dial {
     /// Prepares the attempts, beginning with `first`. [`poll`](Dial::poll) starts them.
-    pub fn new(client: &Client, first: Address) -> Dial {
+    pub(crate) fn new(client: &Client, first: Address) -> Dial {
         let (mut untried, handshake) = client.with_core(|core, _, _| {
             let others = core.other_servers(&first);
             (others, core.new_session_frame())
@@ -76,27 +76,27 @@ impl Dial {
     }
 
     /// Returns when the next attempt is due.
-    pub fn next_time(&self) -> Option<Millis> {
+    pub(crate) fn next_time(&self) -> Option<Millis> {
         (!self.untried.is_empty()).then_some(self.next_start)
     }
 
     /// Returns the sockets on which a response is awaited.
-    pub fn sockets(&self) -> impl Iterator<Item = &TcpStream> {
+    pub(crate) fn sockets(&self) -> impl Iterator<Item = &TcpStream> {
         self.handshaking.iter().map(|link| link.stream.socket())
     }
 
     /// Returns whether every attempt that was started has failed. The core then chooses the next server.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.connecting.is_empty() && self.handshaking.is_empty()
     }
 
     /// Returns a server that has closed its connection during the handshake since the last call.
-    pub fn take_closed_by(&mut self) -> Option<Address> {
+    pub(crate) fn take_closed_by(&mut self) -> Option<Address> {
         self.closed_by.take()
     }
 
     /// Starts the next attempt if it is due, advances the others, and returns the winner if there is one.
-    pub fn poll(&mut self, client: &Client, waker: &Waker) -> Option<Link> {
+    pub(crate) fn poll(&mut self, client: &Client, waker: &Waker) -> Option<Link> {
         if client.now() >= self.next_start
             && let Some(server) = self.untried.pop()
         {

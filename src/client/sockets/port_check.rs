@@ -23,7 +23,7 @@ pub(super) enum PortCheck {
 
 impl PortCheck {
     /// Schedules the check, if `first` is the first server that the client tries.
-    pub fn on_connect(&mut self, client: &Client, first: &Address) {
+    pub(crate) fn on_connect(&mut self, client: &Client, first: &Address) {
         if matches!(self, PortCheck::Unscheduled) {
             let mut servers = client.with_core(|core, _, _| core.other_servers(first));
             servers.push(first.clone());
@@ -34,13 +34,13 @@ impl PortCheck {
     }
 
     /// Returns when [`on_time`](PortCheck::on_time) must be called.
-    pub fn next_time(&self) -> Option<Millis> {
+    pub(crate) fn next_time(&self) -> Option<Millis> {
         let PortCheck::Due { time, .. } = self else { return None };
         Some(*time)
     }
 
     /// Starts the check on another thread, if it is due and still needed.
-    pub fn on_time(&mut self, client: &Client, waker: &Waker) {
+    pub(crate) fn on_time(&mut self, client: &Client, waker: &Waker) {
         let PortCheck::Due { time, servers } = self else { return };
         if client.now() < *time {
             return;

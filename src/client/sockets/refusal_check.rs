@@ -39,7 +39,7 @@ impl Query {
 
 impl RefusalCheck {
     /// Called when `server` has closed a connection. Starts a query on another thread, if one is due.
-    pub fn on_closed(&mut self, client: &Client, server: Address) {
+    pub(crate) fn on_closed(&mut self, client: &Client, server: Address) {
         let now = client.now();
         let is_due = |since: Millis| now >= since.plus(INTERVAL_MS);
         let is_idle = self

@@ -37,7 +37,7 @@ pub(super) fn open_log(path: &Path) -> io::Result<impl Read> {
 
 impl Replay {
     /// Starts from a snapshot's `tree` and `recorded` digest, with the `warnings` from choosing that snapshot.
-    pub fn new(tree: Tree, recorded: Option<RecordedDigest>, upto: Zxid, warnings: Vec<String>) -> Replay {
+    pub(crate) fn new(tree: Tree, recorded: Option<RecordedDigest>, upto: Zxid, warnings: Vec<String>) -> Replay {
         Replay {
             tree,
             recorded,
@@ -50,7 +50,7 @@ impl Replay {
     }
 
     /// Applies the transactions after the snapshot. `files` are sorted by their first zxid.
-    pub fn apply_logs(&mut self, files: &[(u64, PathBuf)]) -> Result<(), UnreadableData> {
+    pub(crate) fn apply_logs(&mut self, files: &[(u64, PathBuf)]) -> Result<(), UnreadableData> {
         let snapshot_zxid = self.tree.last_zxid();
         // Start with the last file that begins no later than the first transaction after the snapshot. That file may
         // contain the transaction even if it begins before the snapshot.
@@ -134,7 +134,7 @@ impl Replay {
     }
 
     /// Returns the result, with all remaining evidence as warnings. `saved` are the epochs in the member's files.
-    pub fn finish(self, snapshot: &Path, saved: MemberEpochs) -> ImportedState {
+    pub(crate) fn finish(self, snapshot: &Path, saved: MemberEpochs) -> ImportedState {
         let tree = self.tree;
         let mut warnings = self.warnings;
         warnings.extend(self.evidence);

@@ -88,7 +88,7 @@ fn confirm_loss(arguments: &Arguments, loss: &DataLoss) -> bool {
 }
 
 /// Reads one line, and returns whether it is the word `yes`.
-pub fn is_yes(input: &mut impl BufRead) -> bool {
+pub(crate) fn is_yes(input: &mut impl BufRead) -> bool {
     let mut answer = String::new();
     input.read_line(&mut answer).is_ok() && answer.trim() == "yes"
 }

@@ -131,7 +131,7 @@ fn writable_for(file: &Path) -> PathBuf {
 }
 
 /// Checks the host, and returns the exit code and the report.
-pub fn host_report(config: &Config, plan: &Plan, unmet: Vec<Finding>) -> (Exit, String) {
+pub(crate) fn host_report(config: &Config, plan: &Plan, unmet: Vec<Finding>) -> (Exit, String) {
     let setup = Setup::read(&directories(config));
     let fatal_exit = preflight::exit_for(&unmet);
     let report = TuneReport {

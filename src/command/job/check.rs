@@ -29,7 +29,7 @@ const REDIRECTION: &str = r#"exec sh -c "$0" 2>&1 >/dev/null"#;
 ///
 /// Returns only when all processes of the script have ended. If one of them cannot be killed, this function may return
 /// long after it has called `on_result`.
-pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i32>)) -> io::Result<()> {
+pub(crate) fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i32>)) -> io::Result<()> {
     if processes::check_proc().is_err() {
         return run_in_group(script, limit).map(on_result);
     }

@@ -46,7 +46,7 @@ pub enum JobReport {
 
 impl SupervisorOrder {
     /// Returns the order to kill the job at once, which is a deadline in the past.
-    pub fn kill_now() -> SupervisorOrder {
+    pub(crate) fn kill_now() -> SupervisorOrder {
         SupervisorOrder::Deadline(Millis::default())
     }
 

@@ -65,7 +65,7 @@ impl fmt::Display for Process {
 
 /// Fails unless /proc belongs to this process's PID namespace. PIDs from another namespace would refer to unrelated
 /// processes.
-pub fn check_proc() -> io::Result<()> {
+pub(crate) fn check_proc() -> io::Result<()> {
     let is_ours = fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == &*getpid().to_string());
     if is_ours {
         Ok(())
@@ -77,7 +77,7 @@ pub fn check_proc() -> io::Result<()> {
 }
 
 /// Makes this process the parent of every descendant whose own parent ends.
-pub fn adopt_orphans() -> io::Result<()> {
+pub(crate) fn adopt_orphans() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
 }
 
@@ -87,7 +87,7 @@ pub fn descendants(spared: &[Pid]) -> Vec<Process> {
 }
 
 /// Like [`descendants`], for another process.
-pub fn descendants_of(ancestor: Pid, spared: &[Pid]) -> Vec<Process> {
+pub(crate) fn descendants_of(ancestor: Pid, spared: &[Pid]) -> Vec<Process> {
     // Entries that cannot be read are skipped, because processes may exit during the scan.
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));

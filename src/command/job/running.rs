@@ -48,7 +48,7 @@ impl RunningJob {
 }
 
 /// Returns the command that runs `command` under a supervisor, and the socket for its orders and its report.
-pub fn supervisor_command(command: &[String], deadline: Millis) -> io::Result<(Command, UnixStream)> {
+pub(crate) fn supervisor_command(command: &[String], deadline: Millis) -> io::Result<(Command, UnixStream)> {
     let (socket, supervisor_socket) = UnixStream::pair()?;
     SupervisorOrder::Deadline(deadline).send(&socket);
     // This path still works after an upgrade has replaced the binary.

@@ -30,9 +30,9 @@ use super::signals::{self, ReceivedSignal};
 use super::{FAILED, SIGNALLED, sys};
 
 /// The first argument of a supervisor process. It is followed by the socket's file descriptor and the command.
-pub const ARGUMENT: &str = "--supervise";
+pub(crate) const ARGUMENT: &str = "--supervise";
 /// The pause between attempts to kill the remaining processes.
-pub const KILL_PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const KILL_PAUSE: Duration = Duration::from_millis(20);
 
 /// The longer pause while the supervisor lacks permission to kill a process, and can only wait for it to exit.
 const SURVIVOR_PAUSE: Duration = Duration::from_millis(500);

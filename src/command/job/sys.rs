@@ -11,7 +11,7 @@ use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 
 /// Makes the kernel kill the command when the thread that started it exits. The kernel clears this setting if the
 /// command changes its user.
-pub fn kill_on_parent_exit(command: &mut Command) {
+pub(crate) fn kill_on_parent_exit(command: &mut Command) {
     let parent = getpid();
     let arrange = move || -> io::Result<()> {
         set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -30,7 +30,7 @@ pub fn kill_on_parent_exit(command: &mut Command) {
 }
 
 /// Lets this command, and no other, inherit `descriptor` under its current number.
-pub fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
+pub(crate) fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
     let arrange = move || fcntl_setfd(&descriptor, FdFlags::empty()).map_err(io::Error::from);
     // SAFETY:
     // - between fork and exec only async-signal-safe code is allowed: this is one system call, and an error is a
@@ -41,7 +41,7 @@ pub fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
 
 /// Takes a descriptor from [`pass_descriptor`], and hides it from child processes. Call it once, before opening
 /// anything.
-pub fn take_descriptor(number: RawFd) -> io::Result<OwnedFd> {
+pub(crate) fn take_descriptor(number: RawFd) -> io::Result<OwnedFd> {
     // The descriptors 0 to 2 are the standard streams.
     if number <= 2 {
         return Err(io::ErrorKind::InvalidInput.into());

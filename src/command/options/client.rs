@@ -126,7 +126,10 @@ impl ClientArguments {
     }
 
     /// Runs a long-lived command. It waits for an unreachable ensemble, and closes the session cleanly on a signal.
-    pub fn run_until_signalled(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
+    pub(crate) fn run_until_signalled(
+        &self,
+        work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>,
+    ) -> ExitCode {
         let mut signals = match signals() {
             Ok(signals) => signals,
             Err(error) => return report_exit(Err(format!("cannot set up signal handling: {error}").into())),
@@ -168,7 +171,7 @@ impl ClientArguments {
     }
 
     /// Prints a warning once the ensemble has been unreachable for [`RESPONSE_TIMEOUT_MS`].
-    pub async fn warn_if_unreachable(&self, client: &Client) {
+    pub(crate) async fn warn_if_unreachable(&self, client: &Client) {
         client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
         errln!("{}; still trying", self.unreachable_error(client).text);
     }
@@ -180,7 +183,7 @@ impl ClientArguments {
     }
 
     /// Returns the error for an unreachable ensemble, including the last connection error.
-    pub fn unreachable_error(&self, client: &Client) -> CommandError {
+    pub(crate) fn unreachable_error(&self, client: &Client) -> CommandError {
         CommandError::from(client.describe_outage(&self.server))
     }
 }

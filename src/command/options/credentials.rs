@@ -190,7 +190,7 @@ fn parse_file(bytes: &[u8]) -> Result<Auth, FormatError> {
 }
 
 /// Removes the variables that hold credentials from the environment of a child process.
-pub fn without_credentials(command: &mut Command) -> &mut Command {
+pub(crate) fn without_credentials(command: &mut Command) -> &mut Command {
     for variable in SECRET_VARIABLES {
         command.env_remove(variable);
     }

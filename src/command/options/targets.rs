@@ -3,7 +3,7 @@
 //! Invariant: as for every other command, `--server` takes precedence over `RINGKEEPER_CONNECT`, and that over the
 //! server on this host.
 
-pub mod locate;
+pub(crate) mod locate;
 
 use std::env;
 use std::str::FromStr;

@@ -37,7 +37,7 @@ pub enum TlsError {
 impl TlsArguments {
     /// Returns whether a TLS option was given on the command line. Environment variables are ignored, because they may
     /// be set for other commands.
-    pub fn is_on_command_line(&self) -> bool {
+    pub(crate) fn is_on_command_line(&self) -> bool {
         let is_typed = |given: &Option<PathBuf>, variable| given.is_some() && std::env::var_os(variable).is_none();
         is_typed(&self.tls, "RINGKEEPER_TLS") || is_typed(&self.tls_key, "RINGKEEPER_TLS_KEY")
     }

@@ -28,7 +28,7 @@ const NOT_CLIENTS: [&str; 14] = [
 const BENCH: &str = "bench";
 
 /// Adds the options to the commands that connect.
-pub fn add_to_clients(root: Command) -> Command {
+pub(crate) fn add_to_clients(root: Command) -> Command {
     root.mut_subcommands(|command| match command.get_name() {
         name if NOT_CLIENTS.contains(&name) => command,
         BENCH => command.args(options().map(|option| option.global(false))),
@@ -37,7 +37,7 @@ pub fn add_to_clients(root: Command) -> Command {
 }
 
 /// Adds hidden options wherever [`add_to_clients`] adds none, including before the command's name.
-pub fn accept_everywhere(root: Command) -> Command {
+pub(crate) fn accept_everywhere(root: Command) -> Command {
     let add_hidden = |command: Command| command.args(options().map(|option| option.hide(true).env(None)));
     add_hidden(root).mut_subcommands(|command| match command.get_name() {
         BENCH => command.mut_subcommands(add_hidden),

@@ -70,14 +70,14 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 /// Prints the warnings about a configuration to standard error.
-pub fn print_warnings(warnings: &[ConfigDiagnostic]) {
+pub(crate) fn print_warnings(warnings: &[ConfigDiagnostic]) {
     for warning in warnings {
         errln!("warning: {warning}");
     }
 }
 
 /// Prints why a configuration is invalid, after its warnings. Returns the exit code.
-pub fn report_invalid(error: LoadError) -> Exit {
+pub(crate) fn report_invalid(error: LoadError) -> Exit {
     print_warnings(&error.warnings);
     report_problems(error)
 }

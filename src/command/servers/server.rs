@@ -166,7 +166,7 @@ fn create_reloader(arguments: &Arguments, loaded: &LoadedConfig) -> Option<Reloa
 }
 
 /// Loads a configuration, and plans its layout. This is for commands that do not run the server.
-pub fn load_and_plan(path: Option<&Path>, defines: &Defines) -> Result<(Plan, LoadedConfig), LoadError> {
+pub(crate) fn load_and_plan(path: Option<&Path>, defines: &Defines) -> Result<(Plan, LoadedConfig), LoadError> {
     let loaded = config::load(path, &defines.properties())?;
     let plan = plan(&loaded)?;
     Ok((plan, loaded))
@@ -221,7 +221,7 @@ fn warn_of_contested_cpus(claims: &Claims) {
 }
 
 /// Logs the requirements that the host does not meet. Returns the exit code if any of them prevents a start.
-pub fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
+pub(crate) fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
     let findings = preflight::unmet_requirements(config, plan);
     for finding in &findings {
         match finding.severity {

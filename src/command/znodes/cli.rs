@@ -3,7 +3,7 @@
 mod backup_states;
 mod deletions;
 mod java_settings;
-pub mod late_options;
+pub(crate) mod late_options;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! `discover`: service registration and discovery.
 
-pub mod health;
+pub(crate) mod health;
 mod pick;
 mod register;
 

@@ -160,7 +160,7 @@ impl Input {
 }
 
 /// Reads all items.
-pub fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, CommandError> {
+pub(crate) fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, CommandError> {
     if !input.text.is_empty() {
         return Ok(input.text.iter().map(|text| text.clone().into_bytes()).collect());
     }

@@ -21,7 +21,7 @@ where
     ///
     /// # Errors
     /// If the epochs cannot be read, or an empty log cannot be created.
-    pub async fn open_damaged(
+    pub(crate) async fn open_damaged(
         disk: D,
         paths: DataPaths,
         options: StoreOptions,

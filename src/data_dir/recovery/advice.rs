@@ -25,7 +25,7 @@ pub struct DirAdvice<'a> {
 
 impl DirAdvice<'_> {
     /// Returns the complete message for a mismatch.
-    pub fn on_mismatch(self, mismatch: &DirMismatch) -> String {
+    pub(crate) fn on_mismatch(self, mismatch: &DirMismatch) -> String {
         let local = &self.config.local;
         let data = local.data_dir.display();
         let log = local.data_log_dir.display();
@@ -99,7 +99,7 @@ impl DirAdvice<'_> {
     }
 
     /// Returns the message for a member's file copy whose log ends before its newest snapshot.
-    pub fn on_short_member_copy(self) -> String {
+    pub(crate) fn on_short_member_copy(self) -> String {
         let introduction = match self.fetch_from_others() {
             Some(fetch) => format!("To rejoin the ensemble: {fetch}; otherwise, to"),
             None => "To".to_owned(),
@@ -244,7 +244,7 @@ impl DirAdvice<'_> {
     }
 
     /// Returns the message for a member whose data lists `members`, none of which is in its configuration.
-    pub fn on_other_members(self, members: &OtherMembers) -> String {
+    pub(crate) fn on_other_members(self, members: &OtherMembers) -> String {
         let remedy = match members {
             OtherMembers::Committed(list) => format!("If that list is right, write it into the configuration ({list})"),
             OtherMembers::Unconfirmed { version } => format!(
@@ -280,7 +280,7 @@ impl DirAdvice<'_> {
     }
 
     /// Returns the command that repairs this server's directories.
-    pub fn repair_command(self) -> String {
+    pub(crate) fn repair_command(self) -> String {
         self.command("repair")
     }
 
@@ -301,7 +301,7 @@ impl DirAdvice<'_> {
     }
 
     /// Returns the advice to fetch the state from the other members, or `None` for a standalone server.
-    pub fn fetch_from_others(self) -> Option<String> {
+    pub(crate) fn fetch_from_others(self) -> Option<String> {
         self.config.membership.as_ref()?;
         Some(format!(
             "if the other members are healthy and up to date, let this one fetch its state from them by starting it \

@@ -35,7 +35,7 @@ pub enum OtherMembers {
 }
 
 /// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
-pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
+pub(crate) fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
     // The other server's dataDir is the one in the log's `owner` file, or else the log's own directory.
     let mut candidates = vec![log_dir.to_owned()];
     if let Some(owner) = Identity::peek(disk, &DataPaths::within(log_dir, log_dir).owner()) {
@@ -71,7 +71,7 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.
-pub fn clear_members(tree: &mut Tree) {
+pub(crate) fn clear_members(tree: &mut Tree) {
     let has_members = tree
         .get(CONFIG)
         .is_some_and(|node| node.data().is_some_and(|data| !data.as_slice().is_empty()));
@@ -81,7 +81,7 @@ pub fn clear_members(tree: &mut Tree) {
 }
 
 /// Returns the member list stored in `tree` if it has no address in common with the configured one.
-pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
+pub(crate) fn other_members(config: &Config, tree: &Tree) -> Option<String> {
     let membership = config.membership.as_ref()?;
     let stored = config_in_tree(tree)?;
     text_if_disjoint(membership, &stored)
@@ -123,7 +123,7 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
 /// The error message suggests that the operator write the returned list into the configuration, and a configured list
 /// is treated as committed. The list in the tree may only have been proposed, so it is never returned. If a committed
 /// list is stored, this function compares and returns that one instead.
-pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<OtherMembers> {
+pub(crate) fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<OtherMembers> {
     let membership = config.membership.as_ref()?;
     let paths = DataPaths::new(config);
     let committed = peek_members(disk, &paths);

@@ -26,7 +26,7 @@ pub fn describe(error: &RunError) -> Option<String> {
 }
 
 /// Describes a log in `paths` that has lost its end.
-pub fn describe_short_log(paths: &DataPaths, ShortLog { last, recorded }: ShortLog) -> String {
+pub(crate) fn describe_short_log(paths: &DataPaths, ShortLog { last, recorded }: ShortLog) -> String {
     let dir = paths.log();
     format!(
         "the log in {} ends at zxid {last}, but had reached {recorded}",
@@ -35,10 +35,10 @@ pub fn describe_short_log(paths: &DataPaths, ShortLog { last, recorded }: ShortL
 }
 
 /// Describes the data of a member that has been repaired.
-pub const REPAIRED: &str = "it has been repaired, and may lack writes that it has acknowledged";
+pub(crate) const REPAIRED: &str = "it has been repaired, and may lack writes that it has acknowledged";
 
 /// Describes the data of a member that has run standalone.
-pub fn describe_standalone_run(paths: &DataPaths) -> String {
+pub(crate) fn describe_standalone_run(paths: &DataPaths) -> String {
     let [kept, _] = paths.kept_files(KeptFor::StandaloneRun);
     format!(
         "it has run standalone, and its writes from that time are not the ensemble's. Its files will be kept in {}",
@@ -68,7 +68,7 @@ fn describe_snapshots(error: &SnapshotError) -> Option<String> {
 }
 
 /// Returns whether this is a member without which nothing can be committed, and that needs no other for that.
-pub fn is_quorum_alone(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
+pub(crate) fn is_quorum_alone(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
     config.membership.as_ref().is_some_and(|membership| {
         let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
         members.verifier().is_quorum(|sid| sid == membership.my_id)
@@ -76,7 +76,7 @@ pub fn is_quorum_alone(disk: &impl Disk, config: &Config, paths: &DataPaths) -> 
 }
 
 /// Returns whether other members have this server's data, and can elect a leader without it.
-pub fn can_heal(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
+pub(crate) fn can_heal(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
     let Some(membership) = &config.membership else {
         return false;
     };

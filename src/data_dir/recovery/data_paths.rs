@@ -32,7 +32,7 @@ use config::Config;
 use storage::generation_dir;
 
 /// The generation of the empty state that a damaged member runs on. The register never names it.
-pub const EMPTY_GENERATION: u64 = u64::MAX;
+pub(crate) const EMPTY_GENERATION: u64 = u64::MAX;
 
 /// The name of the file that stores the committed member list.
 pub(crate) const COMMITTED_MEMBERS: &str = "committed-members";
@@ -94,7 +94,7 @@ impl DataPaths {
     }
 
     /// Returns the paths of generation 0, with snapshots and log under the same `base`.
-    pub fn in_one(base: PathBuf) -> DataPaths {
+    pub(crate) fn in_one(base: PathBuf) -> DataPaths {
         DataPaths {
             log_base: base.clone(),
             base,
@@ -103,7 +103,7 @@ impl DataPaths {
     }
 
     /// Returns the directory that an import fills and then renames to `base`.
-    pub fn import_dir(&self) -> PathBuf {
+    pub(crate) fn import_dir(&self) -> PathBuf {
         self.base.with_extension("importing")
     }
 
@@ -114,7 +114,7 @@ impl DataPaths {
 
     /// Returns the same paths for another generation.
     #[must_use]
-    pub fn with_generation(&self, generation: u64) -> DataPaths {
+    pub(crate) fn with_generation(&self, generation: u64) -> DataPaths {
         DataPaths {
             generation,
             ..self.clone()
@@ -146,7 +146,7 @@ impl DataPaths {
 
     /// Returns the directories that keep the files of this generation for `reason`: first the one for snapshots, then
     /// the one for the log.
-    pub fn kept_files(&self, reason: KeptFor) -> [PathBuf; 2] {
+    pub(crate) fn kept_files(&self, reason: KeptFor) -> [PathBuf; 2] {
         let name = format!("{}{}", reason.prefix(), self.generation);
         [self.base.join(&name), self.log_base.join(&name)]
     }
@@ -157,7 +157,7 @@ impl DataPaths {
     }
 
     /// Returns the file that records where the log ended when a member's data began to run standalone.
-    pub fn left_ensemble(&self) -> PathBuf {
+    pub(crate) fn left_ensemble(&self) -> PathBuf {
         self.base.join("left-ensemble")
     }
 
@@ -208,7 +208,7 @@ impl DataPaths {
     }
 
     /// Returns whether the log and the snapshots have different base directories.
-    pub fn has_separate_log_dir(&self) -> bool {
+    pub(crate) fn has_separate_log_dir(&self) -> bool {
         !is_same_dir(&self.base, &self.log_base)
     }
 

@@ -138,7 +138,11 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, configured_paths: &DataPa
 
 /// Checks whether a member's log ends before the zxid that its identity records. Call this before the log is opened,
 /// which would wipe the remains of a damaged end.
-pub async fn shortened_log<D: Disk>(disk: &D, paths: &DataPaths, identity_file: &IdentityFile<D>) -> Option<ShortLog> {
+pub(crate) async fn shortened_log<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+    identity_file: &IdentityFile<D>,
+) -> Option<ShortLog> {
     let recorded = identity_file.identity.as_ref()?.reached_as_member(paths.generation);
     // If the newest segment begins at or after the recorded zxid, the log need not be read.
     if newest_segment(disk, paths).await?.prev_seq >= recorded.to_u64() {
@@ -442,7 +446,7 @@ async fn has_any_log(disk: &impl Disk, paths: &DataPaths) -> Result<bool, RunErr
 ///
 /// # Errors
 /// If the log cannot be read.
-pub async fn log_id(disk: &impl Disk, paths: &DataPaths) -> Result<Option<LogId>, RunError> {
+pub(crate) async fn log_id(disk: &impl Disk, paths: &DataPaths) -> Result<Option<LogId>, RunError> {
     let LogPresence::Log(Some(summary)) = inspect_log(disk, paths).await? else {
         return Ok(None);
     };

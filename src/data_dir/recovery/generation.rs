@@ -76,7 +76,7 @@ impl StoreOptions {
     }
 
     /// Returns the options for one generation's log. Each generation has a separate log, and so its own salt.
-    pub fn log_at(&self, paths: &DataPaths) -> LogOptions {
+    pub(crate) fn log_at(&self, paths: &DataPaths) -> LogOptions {
         let salt = self.log.salt ^ paths.generation.wrapping_mul(SALT_MULTIPLIER);
         let options = LogOptions {
             dir: paths.log(),
@@ -369,7 +369,7 @@ impl Progress {
 }
 
 /// Returns the tree options that follow from the ensemble's settings.
-pub fn tree_options(ensemble: &EnsembleSettings) -> TreeOptions {
+pub(crate) fn tree_options(ensemble: &EnsembleSettings) -> TreeOptions {
     let owners = OwnerRules {
         extended_types: ensemble.extended_types,
         emulate_353: ensemble.emulate_353_ttl,

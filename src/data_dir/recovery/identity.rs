@@ -66,20 +66,20 @@ impl Identity {
 
     /// Returns the zxid that the log of `generation` must reach, if a member recorded one for that log. Otherwise
     /// returns zero.
-    pub fn reached_as_member(&self, generation: u64) -> Zxid {
+    pub(crate) fn reached_as_member(&self, generation: u64) -> Zxid {
         let applies = self.member.is_some() && self.log.is_some_and(|log| log.generation == generation);
         if applies { self.reached } else { Zxid::ZERO }
     }
 
     /// Returns whether the member must not vote with the log of `generation`, because it has been repaired.
-    pub fn awaits_healing(&self, generation: u64) -> bool {
+    pub(crate) fn awaits_healing(&self, generation: u64) -> bool {
         self.is_repaired && self.log.is_some_and(|log| log.generation == generation)
     }
 
     /// Returns the zxid that the log must reach, if a standalone server recorded it. Returns zero if a member recorded
     /// it: a member updates the record while it runs, so in a file copy of a member the record can be newer than the
     /// log although nothing is damaged.
-    pub fn reached_as_standalone(&self) -> Zxid {
+    pub(crate) fn reached_as_standalone(&self) -> Zxid {
         if self.member.is_none() {
             self.reached
         } else {

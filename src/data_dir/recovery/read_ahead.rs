@@ -18,7 +18,7 @@ const BATCHES: usize = 8;
 
 /// The item limit of a batch. Together with [`BATCH_BYTES`], it keeps a batch within a core's private cache for any
 /// item size.
-pub const BATCH_ITEMS: usize = 256;
+pub(crate) const BATCH_ITEMS: usize = 256;
 /// The byte limit of a batch. See [`BATCH_ITEMS`].
 pub const BATCH_BYTES: usize = 256 << 10;
 

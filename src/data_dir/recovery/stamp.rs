@@ -10,7 +10,7 @@ use storage::disk::Metadata;
 use super::data_paths::DataPaths;
 
 /// Returns whether the data directory was copied since a server last started in it.
-pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
+pub(crate) fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
     let path = paths.stamp();
     match (disk.read_text(&path), disk.metadata(&path).map(creation_time)) {
         // A stamp without its line break was not written completely.
@@ -21,7 +21,7 @@ pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
 
 /// Logs a warning if the data directory is a copy. The server starts anyway, because a directory that was moved to
 /// another disk is a copy too.
-pub fn warn_if_copied(disk: &impl Disk, paths: &DataPaths, last: Zxid) {
+pub(crate) fn warn_if_copied(disk: &impl Disk, paths: &DataPaths, last: Zxid) {
     if is_copied(disk, paths) {
         tracing::warn!(
             "{} is a file copy, whose data ends at zxid {last}. If it has replaced newer files, their later \

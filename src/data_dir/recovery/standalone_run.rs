@@ -39,7 +39,12 @@ pub async fn record_start(disk: &impl Disk, paths: &DataPaths, known: &Identity,
 }
 
 /// Returns whether this is a member whose log may have writes from a standalone run, which could replace the ensemble's.
-pub async fn has_own_writes(disk: &impl Disk, config: &Config, paths: &DataPaths, known: Option<&Identity>) -> bool {
+pub(crate) async fn has_own_writes(
+    disk: &impl Disk,
+    config: &Config,
+    paths: &DataPaths,
+    known: Option<&Identity>,
+) -> bool {
     if config.membership.is_none() || !known.is_some_and(|known| has_left(paths, known)) {
         return false;
     }
@@ -62,7 +67,7 @@ pub async fn has_own_writes(disk: &impl Disk, config: &Config, paths: &DataPaths
 ///
 /// # Errors
 /// If a directory cannot be created.
-pub async fn keep_files(disk: &impl Disk, paths: &DataPaths) -> Result<(), RunError> {
+pub(crate) async fn keep_files(disk: &impl Disk, paths: &DataPaths) -> Result<(), RunError> {
     Probe::MemberReturnsFromStandalone.reach();
     for dir in paths.kept_files(KeptFor::StandaloneRun) {
         let created = disk.create_dir(&dir).await;

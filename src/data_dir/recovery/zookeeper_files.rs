@@ -66,13 +66,13 @@ impl ZooKeeperFiles {
     }
 
     /// Returns whether the export mark exists.
-    pub fn is_exported(&self) -> bool {
+    pub(crate) fn is_exported(&self) -> bool {
         self.base.join(EXPORT_MARK).exists()
     }
 
     /// Returns whether ZooKeeper has written a transaction or joined a leader since the record was written. Without a
     /// record, that is not known, and the result is false.
-    pub fn have_changed(&self) -> io::Result<bool> {
+    pub(crate) fn have_changed(&self) -> io::Result<bool> {
         let Some(record) = self.read_record()? else {
             return Ok(false);
         };
@@ -87,7 +87,7 @@ impl ZooKeeperFiles {
 
     /// Returns whether the files have anything that `record` lacks. Removed files are no change: ZooKeeper purges them
     /// even if it cannot start, and so may an operator.
-    pub fn differ_from(&self, record: &Record) -> io::Result<bool> {
+    pub(crate) fn differ_from(&self, record: &Record) -> io::Result<bool> {
         if !self.listing()?.is_subset(&record.listing) {
             return Ok(true);
         }
@@ -103,7 +103,7 @@ impl ZooKeeperFiles {
 
     /// Returns whether the files are an export, or a finished import, that ZooKeeper may have continued. They are not
     /// if its log begins before the end of the export: it was then already running, on the files that were replaced.
-    pub fn continue_export(&self) -> io::Result<bool> {
+    pub(crate) fn continue_export(&self) -> io::Result<bool> {
         if !self.is_exported() {
             return Ok(false);
         }
@@ -133,12 +133,12 @@ impl ZooKeeperFiles {
     }
 
     /// Creates or replaces the record.
-    pub fn save_record(&self, record: &Record) -> io::Result<()> {
+    pub(crate) fn save_record(&self, record: &Record) -> io::Result<()> {
         write_record(&self.base, record)
     }
 
     /// Marks ZooKeeper's files as stale. Call this before our data can get ahead of them.
-    pub fn mark_stale(&self) -> io::Result<()> {
+    pub(crate) fn mark_stale(&self) -> io::Result<()> {
         if !self.guard().exists() {
             fs::create_dir_all(&self.log_dir)?;
             write_durably(&self.guard(), GUARD_TEXT)?;
@@ -147,7 +147,7 @@ impl ZooKeeperFiles {
     }
 
     /// Marks ZooKeeper's files as an export of all our data, which ends at `last`, and lets ZooKeeper start.
-    pub fn mark_exported(&self, last: Zxid) -> io::Result<()> {
+    pub(crate) fn mark_exported(&self, last: Zxid) -> io::Result<()> {
         let mut record = self.observe()?;
         record.export = Some(last);
         // An export has no log. One that has appeared already is a write of ZooKeeper's.
@@ -158,12 +158,12 @@ impl ZooKeeperFiles {
     }
 
     /// Lets ZooKeeper start. Its files must have everything that our data has.
-    pub fn remove_guard(&self) -> io::Result<()> {
+    pub(crate) fn remove_guard(&self) -> io::Result<()> {
         remove_durably(&self.guard())
     }
 
     /// Removes the record, so that a change of ZooKeeper's files is not attributed to ZooKeeper.
-    pub fn remove_record(&self) -> io::Result<()> {
+    pub(crate) fn remove_record(&self) -> io::Result<()> {
         remove_durably(&self.record())
     }
 
@@ -225,7 +225,7 @@ impl ZooKeeperFiles {
 }
 
 /// Writes the record into `base`, which is our directory or will replace it.
-pub fn write_record(base: &Path, record: &Record) -> io::Result<()> {
+pub(crate) fn write_record(base: &Path, record: &Record) -> io::Result<()> {
     write_durably(&base.join(RECORD), &record.to_string())
 }
 
@@ -239,12 +239,12 @@ pub fn oldest_snapshot(paths: &DataPaths) -> io::Result<Option<Zxid>> {
 }
 
 /// Writes the export mark into `base`, which is our directory or will replace it.
-pub fn write_export_mark(base: &Path) -> io::Result<()> {
+pub(crate) fn write_export_mark(base: &Path) -> io::Result<()> {
     write_durably(&base.join(EXPORT_MARK), "")
 }
 
 /// Turns the error for a missing file or directory into `None`.
-pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -40,7 +40,7 @@ pub(super) struct Board {
 
 impl Board {
     /// Opens a session for the directory of the run with this name.
-    pub async fn open(load: &Load, access: &Access, name: &str) -> Result<Board, LoadError> {
+    pub(crate) async fn open(load: &Load, access: &Access, name: &str) -> Result<Board, LoadError> {
         let load = Load {
             session_timeout: load.session_timeout.max(SESSION_TIMEOUT_MIN),
             ..load.clone()
@@ -55,7 +55,7 @@ impl Board {
     }
 
     /// Posts a note that no other generator has the same contents for. Returns `false` if another has taken its name.
-    pub async fn claim(&self, name: &str, note: &[u8]) -> Result<bool, LoadError> {
+    pub(crate) async fn claim(&self, name: &str, note: &[u8]) -> Result<bool, LoadError> {
         loop {
             match self
                 .request(&create(self.directory.clone(), &[], PERSISTENT))
@@ -79,13 +79,13 @@ impl Board {
     }
 
     /// Posts a note whose name is this generator's.
-    pub async fn post(&self, name: &str, note: &[u8]) -> Result<(), LoadError> {
+    pub(crate) async fn post(&self, name: &str, note: &[u8]) -> Result<(), LoadError> {
         // Without the directory, all notes are gone, and the caller finds that out next.
         self.create_parts(name, note).await.map(drop)
     }
 
     /// Returns a note, or `None` if it is gone.
-    pub async fn read(&self, name: &str) -> Result<Option<Vec<u8>>, LoadError> {
+    pub(crate) async fn read(&self, name: &str) -> Result<Option<Vec<u8>>, LoadError> {
         let mut note = Vec::new();
         for part in 0..PARTS_MAX {
             let reply = self.request(&get(self.path(name, part), false)).await?;
@@ -102,12 +102,12 @@ impl Board {
     }
 
     /// Returns the names in the directory.
-    pub async fn names(&self) -> Result<Vec<String>, LoadError> {
+    pub(crate) async fn names(&self) -> Result<Vec<String>, LoadError> {
         self.list(&children(&self.directory)).await
     }
 
     /// Like [`names`](Board::names), with a receiver that completes at the next change, or when the connection is lost.
-    pub async fn watch_names(&self) -> Result<(Vec<String>, oneshot::Receiver<()>), LoadError> {
+    pub(crate) async fn watch_names(&self) -> Result<(Vec<String>, oneshot::Receiver<()>), LoadError> {
         // Discard the receivers of earlier calls.
         self.session().notify_watchers(&self.directory);
         let changed = self.session().watch(&self.directory);
@@ -120,7 +120,7 @@ impl Board {
 
     /// Removes a note without waiting, so that the caller starts its next phase together with the other generators. If
     /// that request is lost, the note goes with the session.
-    pub fn remove_later(&self, name: &str) {
+    pub(crate) fn remove_later(&self, name: &str) {
         let parts = self.own_notes.borrow_mut().remove(name).unwrap_or(0);
         for part in 0..parts {
             drop(self.session().post(&delete(self.path(name, part))));
@@ -129,7 +129,7 @@ impl Board {
     }
 
     /// Removes this generator's notes, and the directory if they were the last. Then closes the session.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         let names: Vec<String> = self.own_notes.borrow().keys().cloned().collect();
         for name in names {
             self.remove_later(&name);

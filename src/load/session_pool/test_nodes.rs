@@ -27,7 +27,7 @@ impl SessionPool {
     ///
     /// # Errors
     /// If a server rejects a request or a connection is lost.
-    pub async fn create_directories(&self) -> Result<(), LoadError> {
+    pub(crate) async fn create_directories(&self) -> Result<(), LoadError> {
         let create_parent = create(self.tree.parent().to_owned(), &[], PERSISTENT);
         let reply = with_timeout(self.sessions[0].session.request(&create_parent)).await?;
         match reply.code {
@@ -46,7 +46,7 @@ impl SessionPool {
     ///
     /// # Errors
     /// The same as `create_directories`.
-    pub async fn create_nodes(&self) -> Result<(), LoadError> {
+    pub(crate) async fn create_nodes(&self) -> Result<(), LoadError> {
         self.request_all(NO_VALUES, [create(self.watched(), &[], PERSISTENT)])
             .await?;
         let value_len_max = self.values.len() - VALUE_OFFSETS;
@@ -67,7 +67,7 @@ impl SessionPool {
     ///
     /// # Errors
     /// If a connection is lost, or a server does not respond.
-    pub async fn catch_up(&self) -> Result<(), LoadError> {
+    pub(crate) async fn catch_up(&self) -> Result<(), LoadError> {
         let request = sync(self.tree.parent().to_owned());
         let mut replies = Vec::new();
         for pooled in &self.sessions {
@@ -81,7 +81,7 @@ impl SessionPool {
     ///
     /// # Errors
     /// The same as `create_directories`.
-    pub async fn clear(&self) -> Result<(), LoadError> {
+    pub(crate) async fn clear(&self) -> Result<(), LoadError> {
         for _ in 1..CLEAR_ATTEMPTS_MAX {
             match self.clear_once().await {
                 Err(LoadError::Lost) => runtime::sleep(CLEAR_RETRY_DELAY).await,

@@ -30,7 +30,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const PIPE_BUF: usize = 4096;
 
 /// The queue of lines to be written.
-pub struct LineQueue {
+pub(crate) struct LineQueue {
     state: Mutex<State>,
     /// Signalled when there are lines to write.
     filled: Condvar,
@@ -50,7 +50,7 @@ struct State {
 
 impl LineQueue {
     /// Creates an empty queue. The writer thread starts with the first line.
-    pub const fn new() -> LineQueue {
+    pub(crate) const fn new() -> LineQueue {
         let state = State {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -67,7 +67,7 @@ impl LineQueue {
     }
 
     /// Returns the number of dropped lines.
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
@@ -76,7 +76,7 @@ impl LineQueue {
     }
 
     /// Queues a line, which must end with a newline.
-    pub fn push(&'static self, line: &[u8]) {
+    pub(crate) fn push(&'static self, line: &[u8]) {
         let mut state = self.state();
         if !state.has_writer {
             // If the thread cannot start, the next line tries again.
@@ -100,7 +100,7 @@ impl LineQueue {
     }
 
     /// Waits until all lines are written, for at most [`FLUSH_TIMEOUT`].
-    pub fn flush(&self) {
+    pub(crate) fn flush(&self) {
         let is_busy = |state: &mut State| state.is_writing || !state.waiting.is_empty();
         // The process exits whether or not this times out.
         drop(self.emptied.wait_timeout_while(self.state(), FLUSH_TIMEOUT, is_busy));

@@ -98,7 +98,7 @@ pub(super) struct LineEdit {
 
 impl LineEdit {
     /// Returns the changes for the next line of a statement, and resets its count of suppressed lines.
-    pub fn take(metadata: &Metadata<'_>, format: Format) -> Option<LineEdit> {
+    pub(crate) fn take(metadata: &Metadata<'_>, format: Format) -> Option<LineEdit> {
         // Lines of other modules are not edited.
         find_module(metadata.target())?;
         let suppressed = match budgets().get_mut(&metadata.callsite()) {
@@ -109,7 +109,7 @@ impl LineEdit {
     }
 
     /// Escapes the line breaks within `line`, and adds the number of suppressed lines as a field.
-    pub fn apply(&self, line: &str) -> String {
+    pub(crate) fn apply(&self, line: &str) -> String {
         let line = line.strip_suffix('\n').unwrap_or(line);
         let line = line.replace('\n', "\\n").replace('\r', "\\r");
         match (self.suppressed, self.format) {

@@ -13,7 +13,7 @@ use super::frames::REQUEST_HEADER_LEN;
 
 /// What the proxy knows about a connection's extensions.
 #[derive(Clone, Copy)]
-pub enum Discovery {
+pub(crate) enum Discovery {
     /// The client can still ask for extensions.
     Open,
     /// The client has asked for extensions in the request `xid`. Its later requests wait for the reply.
@@ -24,13 +24,13 @@ pub enum Discovery {
 
 impl Discovery {
     /// Returns the extensions in use, which are off until they are decided.
-    pub fn extensions(self) -> Extensions {
+    pub(crate) fn extensions(self) -> Extensions {
         let ProxyExtensions(decided) = self.for_handshake();
         decided.unwrap_or_default()
     }
 
     /// Returns what the handshake with a member says about the extensions.
-    pub fn for_handshake(self) -> ProxyExtensions {
+    pub(crate) fn for_handshake(self) -> ProxyExtensions {
         match self {
             Discovery::Decided(extensions) => ProxyExtensions(Some(extensions)),
             Discovery::Open | Discovery::Pending { .. } => ProxyExtensions(None),
@@ -39,7 +39,7 @@ impl Discovery {
 
     /// Records a client's request. The first request that is not preliminary decides: either it asks for the
     /// extensions, or the connection has none.
-    pub fn on_forwarded(&mut self, frame: &[u8]) {
+    pub(crate) fn on_forwarded(&mut self, frame: &[u8]) {
         if let Discovery::Open = self
             && let Ok(RequestHeader { xid, op }) = decode(frame)
         {
@@ -52,7 +52,7 @@ impl Discovery {
     }
 
     /// Records a member's reply, which decides the extensions if it answers the client's discovery.
-    pub fn on_reply(&mut self, xid: i32, record: &[u8]) {
+    pub(crate) fn on_reply(&mut self, xid: i32, record: &[u8]) {
         if matches!(*self, Discovery::Pending { xid: pending } if pending == xid) {
             *self = Discovery::Decided(Extensions::announced_by(record));
         }

@@ -7,24 +7,24 @@ use proto::record::{
 };
 
 /// The length of a request's header: its xid and its opcode.
-pub const REQUEST_HEADER_LEN: usize = 8;
+pub(crate) const REQUEST_HEADER_LEN: usize = 8;
 /// The length of a reply's header: its xid, its zxid and its error code.
-pub const REPLY_HEADER_LEN: usize = 16;
+pub(crate) const REPLY_HEADER_LEN: usize = 16;
 
 /// The xid of the proxy's own syncs, next to those that ZooKeeper reserves.
-pub const SYNC_XID: i32 = -9;
+pub(crate) const SYNC_XID: i32 = -9;
 /// The xid of the proxy's own [probes](probe).
-pub const PROBE_XID: i32 = -10;
+pub(crate) const PROBE_XID: i32 = -10;
 
 /// The `replays_after` of a member that keeps no history, and so can replay nothing.
-pub const NO_HISTORY: i64 = i64::MAX;
+pub(crate) const NO_HISTORY: i64 = i64::MAX;
 
 /// A proxy's answer to another proxy's handshake. It is too short to be a ConnectResponse.
-pub const NOT_A_MEMBER: &[u8] = b"RNGKproxy";
+pub(crate) const NOT_A_MEMBER: &[u8] = b"RNGKproxy";
 
 /// What it takes to open a session, or to resume it on another connection.
 #[derive(Clone)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     pub session_id: i64,
     pub timeout_ms: i32,
     password: Box<[u8]>,
@@ -32,7 +32,7 @@ pub struct Credentials {
 
 impl Credentials {
     /// Returns the credentials that ask for a new session.
-    pub fn for_new_session(timeout_ms: i32) -> Credentials {
+    pub(crate) fn for_new_session(timeout_ms: i32) -> Credentials {
         Credentials {
             session_id: 0,
             timeout_ms,
@@ -41,7 +41,7 @@ impl Credentials {
     }
 
     /// Returns the session that a member has granted, or `None` if it refused.
-    pub fn granted(response: &ConnectResponse<'_>) -> Option<Credentials> {
+    pub(crate) fn granted(response: &ConnectResponse<'_>) -> Option<Credentials> {
         if response.timeout_ms <= 0 {
             return None;
         }
@@ -59,7 +59,7 @@ impl Credentials {
     ///
     /// `seen_zxid` is the highest zxid that the client has received. It is sent as [`ProxyMove::seen_zxid`], so that a
     /// Ringkeeper member can refuse the move if the client has resumed the session itself since then.
-    pub fn handshake(&self, hello: ProxyHello, seen_zxid: i64) -> Vec<u8> {
+    pub(crate) fn handshake(&self, hello: ProxyHello, seen_zxid: i64) -> Vec<u8> {
         let mut frame = hello.append_to(ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
@@ -74,20 +74,20 @@ impl Credentials {
 }
 
 /// Encodes a request with its header, and without a length prefix.
-pub fn request<'a>(xid: i32, op: i32, record: &impl Record<'a>) -> Vec<u8> {
+pub(crate) fn request<'a>(xid: i32, op: i32, record: &impl Record<'a>) -> Vec<u8> {
     let mut frame = encode(&RequestHeader { xid, op });
     record.encode(&mut Writer::new(&mut frame));
     frame
 }
 
 /// Returns a `sync` of the proxy's own, whose reply proves that the member is in step with a leader.
-pub fn sync() -> Vec<u8> {
+pub(crate) fn sync() -> Vec<u8> {
     let record = SyncRequest { path: Some("/".into()) };
     request(SYNC_XID, OpCode::Sync.to_wire(), &record)
 }
 
 /// Returns a read that is sent only for the zxid in its reply.
-pub fn probe() -> Vec<u8> {
+pub(crate) fn probe() -> Vec<u8> {
     let record = ExistsRequest {
         path: "/".into(),
         watch: false,

@@ -21,16 +21,16 @@ use super::frames::{self, Credentials, REPLY_HEADER_LEN, SYNC_XID};
 const SESSION_TIMEOUT_MS: i32 = 10_000;
 
 /// How long to wait for an answer before the check uses a new connection, in case only this one is broken.
-pub const RECONNECT_AFTER_MS: i64 = 5_000;
+pub(crate) const RECONNECT_AFTER_MS: i64 = 5_000;
 
 /// The pause before connecting to a member that closed the connection.
-pub const RETRY_PAUSE_MS: i64 = 250;
+pub(crate) const RETRY_PAUSE_MS: i64 = 250;
 
 /// The pause between handshakes with a member that requires authentication, or that belongs to another ensemble.
 const HANDSHAKE_INTERVAL_MS: i64 = 1_000;
 
 /// The znode with the ensemble's configuration.
-pub const CONFIG_PATH: &str = "/zookeeper/config";
+pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
 const CONFIG_XID: i32 = 1;
 
 /// The result of a member's health checks.
@@ -48,7 +48,7 @@ pub enum Status {
 }
 
 /// What a health check asks of its caller.
-pub enum Output {
+pub(crate) enum Output {
     /// Replace the connection.
     Connect,
     Send(Vec<u8>),
@@ -62,7 +62,7 @@ pub enum Output {
 }
 
 /// What a member reports about itself in a handshake. ZooKeeper reports nothing.
-pub struct MemberInfo {
+pub(crate) struct MemberInfo {
     pub welcome: Option<ProxyWelcome>,
     pub ensemble: Option<ProxyEnsemble>,
     pub limit: Option<ProxyLimit>,
@@ -78,7 +78,7 @@ enum Link {
 }
 
 /// The health check of one member.
-pub struct HealthCheck {
+pub(crate) struct HealthCheck {
     pub status: Status,
     /// The zxid in the member's last reply to a sync. It is 0 before the first reply, and after the connection was
     /// lost.
@@ -107,7 +107,7 @@ pub struct HealthCheck {
 
 impl HealthCheck {
     /// Creates the check of a member whose status is unknown. It connects at the next tick.
-    pub fn new(now: Millis) -> HealthCheck {
+    pub(crate) fn new(now: Millis) -> HealthCheck {
         HealthCheck {
             status: Status::Unknown,
             zxid: 0,
@@ -125,7 +125,7 @@ impl HealthCheck {
     }
 
     /// Starts the next check if it is due, and notices an overdue one.
-    pub fn on_tick(&mut self, now: Millis, timeout_ms: i64, out: &mut Vec<Output>) {
+    pub(crate) fn on_tick(&mut self, now: Millis, timeout_ms: i64, out: &mut Vec<Output>) {
         match self.link {
             Link::Closed { until } if now < until => {}
             Link::Closed { .. } => self.connect(now, out),
@@ -139,7 +139,7 @@ impl HealthCheck {
     }
 
     /// Asks for a check that starts after this call, and returns its number for [`HealthCheck::has_answered`].
-    pub fn request(&mut self, now: Millis, out: &mut Vec<Output>) -> u64 {
+    pub(crate) fn request(&mut self, now: Millis, out: &mut Vec<Output>) -> u64 {
         self.last_requested = self.last_started + 1;
         match self.link {
             Link::Open if self.is_idle() => self.sync(now, out),
@@ -150,24 +150,24 @@ impl HealthCheck {
     }
 
     /// Returns whether the member has answered the check with this number, or a later one.
-    pub fn has_answered(&self, check: u64) -> bool {
+    pub(crate) fn has_answered(&self, check: u64) -> bool {
         self.last_answered >= check
     }
 
     /// Returns whether the first check on a new connection has no answer, and is not overdue yet.
-    pub fn awaits_first_answer(&self) -> bool {
+    pub(crate) fn awaits_first_answer(&self) -> bool {
         self.waiting_since.is_some() && matches!(self.status, Status::Unknown | Status::Refusing)
     }
 
     /// Returns whether the member has answered every check within `prompt_ms`, for at least `duration_ms`.
-    pub fn is_steady(&self, prompt_ms: i64, duration_ms: i64, now: Millis) -> bool {
+    pub(crate) fn is_steady(&self, prompt_ms: i64, duration_ms: i64, now: Millis) -> bool {
         let has_lasted = self.steady_since.is_some_and(|since| now >= since.plus(duration_ms));
         has_lasted && !self.is_waiting_for(prompt_ms, now)
     }
 
     /// Returns the id of the server that created the check's session, which shows whether two addresses lead to the
     /// same server. Returns `None` if the address is silent, or its connection was lost.
-    pub fn answering_server(&self) -> Option<u8> {
+    pub(crate) fn answering_server(&self) -> Option<u8> {
         if self.status == Status::Silent {
             None
         } else {
@@ -176,14 +176,14 @@ impl HealthCheck {
     }
 
     /// Forgets a refusal, because the member has accepted a client's session since.
-    pub fn on_session_accepted(&mut self) {
+    pub(crate) fn on_session_accepted(&mut self) {
         if self.status == Status::Refusing {
             self.status = Status::Unknown;
         }
     }
 
     /// Handles the end of the connection. The member counts as refusing, and is tried again after a pause.
-    pub fn on_closed(&mut self, now: Millis) {
+    pub(crate) fn on_closed(&mut self, now: Millis) {
         self.status = Status::Refusing;
         self.link = Link::Closed {
             until: now.plus(RETRY_PAUSE_MS),
@@ -199,7 +199,7 @@ impl HealthCheck {
     /// because the member's host name may soon lead to another address.
     ///
     /// Returns whether the connection was ended. Nothing is done if no server has answered on the current connection.
-    pub fn reject(&mut self, now: Millis) -> bool {
+    pub(crate) fn reject(&mut self, now: Millis) -> bool {
         let has_answered = self.link == Link::Open || self.status == Status::InStep;
         if !has_answered {
             return false;
@@ -218,7 +218,7 @@ impl HealthCheck {
 
     /// Handles a frame from the member, and closes the connection if it is not a valid answer. An answer within
     /// `prompt_ms` counts as prompt.
-    pub fn on_frame(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
+    pub(crate) fn on_frame(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
         let is_valid = match self.link {
             Link::Closed { .. } => true,
             Link::Handshake => self.on_handshake(frame, prompt_ms, now, out).is_some(),
@@ -330,7 +330,7 @@ impl HealthCheck {
     }
 
     /// Returns whether a check has been unanswered for at least `duration_ms` at the time `now`.
-    pub fn is_waiting_for(&self, duration_ms: i64, now: Millis) -> bool {
+    pub(crate) fn is_waiting_for(&self, duration_ms: i64, now: Millis) -> bool {
         self.waiting_since.is_some_and(|since| now >= since.plus(duration_ms))
     }
 

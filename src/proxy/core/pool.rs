@@ -161,14 +161,14 @@ impl Pool {
     }
 
     /// Replaces the settings. Existing sessions continue.
-    pub fn set_settings(&mut self, settings: Settings) {
+    pub(crate) fn set_settings(&mut self, settings: Settings) {
         self.balancer.set_policy(settings.policy);
         self.settings = settings;
     }
 
     /// Replaces the list of members, given as client addresses with weights. The sessions of other members move away
     /// gradually.
-    pub fn set_members(&mut self, list: &[(&str, u32)], now: Millis) {
+    pub(crate) fn set_members(&mut self, list: &[(&str, u32)], now: Millis) {
         for member in &mut self.members {
             member.weight = 0;
         }
@@ -199,14 +199,14 @@ impl Pool {
     }
 
     /// Handles a frame from a member's health connection.
-    pub fn on_check_frame(&mut self, name: &str, frame: &[u8], now: Millis) {
+    pub(crate) fn on_check_frame(&mut self, name: &str, frame: &[u8], now: Millis) {
         let Some(index) = self.index_of(name) else { return };
         let prompt_ms = prompt_ms(&self.settings);
         self.update_check(index, now, |check, out| check.on_frame(frame, prompt_ms, now, out));
     }
 
     /// Handles the end of a health connection, or the failure to establish it.
-    pub fn on_check_closed(&mut self, name: &str, now: Millis) {
+    pub(crate) fn on_check_closed(&mut self, name: &str, now: Millis) {
         let Some(index) = self.index_of(name) else { return };
         self.update_check(index, now, |check, _| check.on_closed(now));
     }
@@ -217,7 +217,7 @@ impl Pool {
     }
 
     /// Returns a member for a connection without a session, such as a four-letter command.
-    pub fn any_member(&mut self) -> Option<Target> {
+    pub(crate) fn any_member(&mut self) -> Option<Target> {
         let usable = self.members.iter().filter(|member| member.is_usable(&self.settings));
         // Members that are in step come first, and chance decides among them.
         let chosen = usable.min_by_key(|member| (!member.is_in_step(), self.random.random::<u32>()))?;
@@ -401,7 +401,7 @@ impl Member {
     }
 
     /// Returns whether the member's health checks show it in step with a leader.
-    pub fn is_in_step(&self) -> bool {
+    pub(crate) fn is_in_step(&self) -> bool {
         self.check.status == Status::InStep
     }
 

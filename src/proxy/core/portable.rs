@@ -20,13 +20,13 @@ use super::requests::Request;
 use super::watches::Watches;
 
 /// The most bytes of auth packets that are kept. A member allows a connection as many bytes of identities.
-pub const AUTH_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const AUTH_BYTES_MAX: usize = 16 * 1024;
 
 /// The most bytes of one transaction's events that are kept.
 const EVENT_BYTES_MAX: usize = 1 << 20;
 
 /// The movable state of a session.
-pub struct Portable {
+pub(crate) struct Portable {
     pub credentials: Credentials,
     /// Whether the member has received the client's address in a PROXY protocol header. If so, the session moves only
     /// to members that accept such a header too.
@@ -51,7 +51,7 @@ pub struct Portable {
 
 /// The events that a client has received from the newest transaction that notified it.
 #[derive(Clone, Default)]
-pub struct LastEvents {
+pub(crate) struct LastEvents {
     zxid: i64,
     /// How often each event was delivered. Members may send a transaction's events in different orders.
     counts: BTreeMap<Box<[u8]>, u32>,
@@ -63,7 +63,7 @@ pub struct LastEvents {
 
 impl Portable {
     /// Creates the state of a session that a member has just granted, when it had applied `zxid`.
-    pub fn new(credentials: Credentials, zxid: i64, has_client_address: bool) -> Portable {
+    pub(crate) fn new(credentials: Credentials, zxid: i64, has_client_address: bool) -> Portable {
         Portable {
             credentials,
             has_client_address,
@@ -77,13 +77,13 @@ impl Portable {
     }
 
     /// Returns the zxid up to which the client has all events.
-    pub fn events_zxid(&self) -> i64 {
+    pub(crate) fn events_zxid(&self) -> i64 {
         // The transaction of the last notification may have further events, so only those before it are complete.
         self.replied_zxid.max(self.notified_zxid - 1)
     }
 
     /// Records a reply that the client receives. Returns `None` if the session must not move from now on.
-    pub fn on_reply(&mut self, request: Request, reply: ReplyHeader) -> Option<()> {
+    pub(crate) fn on_reply(&mut self, request: Request, reply: ReplyHeader) -> Option<()> {
         // A closed session has nothing to move. SESSIONMOVED means that the client has resumed the session on another
         // connection, from which a move would take it away.
         if request.op == OpCode::CloseSession || reply.err == Code::SessionMoved.to_i32() {
@@ -102,7 +102,7 @@ impl Portable {
     }
 
     /// Records that the client has everything up to `zxid`. Some replies have no zxid, and give 0 or -1 instead.
-    pub fn advance(&mut self, zxid: i64) {
+    pub(crate) fn advance(&mut self, zxid: i64) {
         self.replied_zxid = self.replied_zxid.max(zxid);
         self.seen_zxid = self.seen_zxid.max(zxid);
         if zxid > 0 && zxid >= self.last_events.zxid {
@@ -111,14 +111,14 @@ impl Portable {
     }
 
     /// Records a notification that the client receives. Returns whether it consumed a one-shot watch.
-    pub fn on_event(&mut self, zxid: i64, record: &[u8]) -> bool {
+    pub(crate) fn on_event(&mut self, zxid: i64, record: &[u8]) -> bool {
         self.notified_zxid = self.notified_zxid.max(zxid);
         self.on_unordered_event(zxid, record)
     }
 
     /// Records a notification without advancing [`events_zxid`](Portable::events_zxid), because a setWatches may still
     /// report earlier changes. Returns whether the notification consumed a one-shot watch.
-    pub fn on_unordered_event(&mut self, zxid: i64, record: &[u8]) -> bool {
+    pub(crate) fn on_unordered_event(&mut self, zxid: i64, record: &[u8]) -> bool {
         self.seen_zxid = self.seen_zxid.max(zxid);
         if self.watches.has_persistent() {
             self.last_events.add(zxid, record);
@@ -150,7 +150,7 @@ impl LastEvents {
 
     /// Returns whether the client has already received this event. If so, one delivery is removed from the record, so
     /// that each delivery cancels only one replayed copy.
-    pub fn take(&mut self, zxid: i64, record: &[u8]) -> bool {
+    pub(crate) fn take(&mut self, zxid: i64, record: &[u8]) -> bool {
         match self.counts.get_mut(record) {
             Some(count) if zxid == self.zxid && *count > 0 => {
                 *count -= 1;

@@ -18,22 +18,22 @@ use proto::record::xid;
 use super::frames::{self, PROBE_XID, REQUEST_HEADER_LEN};
 
 /// The most unanswered requests of a session.
-pub const REQUESTS_MAX: usize = 1024;
+pub(crate) const REQUESTS_MAX: usize = 1024;
 /// No further request is forwarded once the unanswered ones have this many bytes.
-pub const BYTES_MAX: usize = 1 << 20;
+pub(crate) const BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of times that one write is sent again after moves. A session with a write at this limit cannot
 /// move.
 ///
 /// Each copy of a write has its own xid, and every move lists all of these xids in its request to the new member. This
 /// limit and [`REQUESTS_MAX`] keep that list below the length that a member accepts.
-pub const REPEATS_MAX: usize = 32;
+pub(crate) const REPEATS_MAX: usize = 32;
 
 /// The capacity that an empty queue keeps.
 const IDLE_CAPACITY: usize = 4;
 
 /// A forwarded request.
-pub struct Request {
+pub(crate) struct Request {
     pub op: OpCode,
     /// The xid that the client chose. It is `None` for a probe: a read that the proxy adds to learn the member's zxid,
     /// and whose reply the client does not receive.
@@ -59,7 +59,7 @@ pub struct Request {
 
 impl Request {
     /// Returns the record after the header.
-    pub fn body(&self) -> &[u8] {
+    pub(crate) fn body(&self) -> &[u8] {
         &self.frame[REQUEST_HEADER_LEN..]
     }
 
@@ -78,14 +78,14 @@ impl Request {
 }
 
 /// A request whose reply has arrived.
-pub struct Answered {
+pub(crate) struct Answered {
     pub request: Request,
     /// Whether it was the oldest request. It usually is, but members reject some requests ahead of their turn.
     pub was_oldest: bool,
 }
 
 /// Unanswered requests, oldest first.
-pub struct Requests {
+pub(crate) struct Requests {
     queue: VecDeque<Request>,
     bytes: usize,
     last_write_xid: i32,
@@ -93,7 +93,7 @@ pub struct Requests {
 
 impl Requests {
     /// Creates an empty queue. `random` determines the xid of the first write.
-    pub fn new(random: u32) -> Requests {
+    pub(crate) fn new(random: u32) -> Requests {
         Requests {
             queue: VecDeque::new(),
             bytes: 0,
@@ -103,47 +103,47 @@ impl Requests {
     }
 
     /// Returns whether every forwarded request has been answered.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     /// Returns the total size of the requests' frames.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns the requests in the order in which they were forwarded.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Request> {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Request> {
         self.queue.iter()
     }
 
     /// Returns the xids under which the unanswered writes have been sent.
-    pub fn write_xids(&self) -> impl Iterator<Item = i32> {
+    pub(crate) fn write_xids(&self) -> impl Iterator<Item = i32> {
         self.iter()
             .filter(|request| request.op.is_write())
             .flat_map(Request::xids)
     }
 
     /// Returns whether every unanswered write may be sent once more.
-    pub fn can_repeat(&self) -> bool {
+    pub(crate) fn can_repeat(&self) -> bool {
         self.iter().all(|request| request.earlier_xids.len() < REPEATS_MAX)
     }
 
     /// Returns whether the oldest unanswered request is a probe. A probe follows an auth packet, so the client's
     /// identities have then changed, and the proxy does not know yet at which zxid.
-    pub fn awaits_probe(&self) -> bool {
+    pub(crate) fn awaits_probe(&self) -> bool {
         self.queue.front().is_some_and(|request| request.client_xid.is_none())
     }
 
     /// Returns a zxid that precedes those of all unanswered writes, or `None` if there is no such write.
-    pub fn writes_after_zxid(&self) -> Option<i64> {
+    pub(crate) fn writes_after_zxid(&self) -> Option<i64> {
         self.iter()
             .find(|request| request.op.is_write())
             .map(|request| request.sent_after_zxid)
     }
 
     /// Returns whether a request may be forwarded now.
-    pub fn admits(&self, op: OpCode, pipelines_writes: bool) -> bool {
+    pub(crate) fn admits(&self, op: OpCode, pipelines_writes: bool) -> bool {
         let Some(last) = self.queue.back() else { return true };
         let is_in_order = match op {
             // These requests wait until all earlier ones are answered. A move restores identities and watches before it
@@ -156,7 +156,7 @@ impl Requests {
     }
 
     /// Adds a request, whose frame starts with a complete header, and returns it as it is to be sent.
-    pub fn push(&mut self, op: OpCode, client_xid: i32, frame: &[u8], sent_after_zxid: i64) -> &Request {
+    pub(crate) fn push(&mut self, op: OpCode, client_xid: i32, frame: &[u8], sent_after_zxid: i64) -> &Request {
         let mut request = Request {
             op,
             client_xid: Some(client_xid),
@@ -175,7 +175,7 @@ impl Requests {
     }
 
     /// Adds a read of the proxy's own, whose reply has the member's zxid, and returns it.
-    pub fn push_probe(&mut self) -> &Request {
+    pub(crate) fn push_probe(&mut self) -> &Request {
         self.add(Request {
             op: OpCode::Exists,
             client_xid: None,
@@ -195,7 +195,7 @@ impl Requests {
     /// Gives new xids to the writes before they are sent again. The leader may still reject the copies that were sent
     /// on the old connection. If the xids were the same, the new member could mistake such a rejection for the result
     /// of the new copy.
-    pub fn renumber_writes(&mut self) {
+    pub(crate) fn renumber_writes(&mut self) {
         for request in self.queue.iter_mut().filter(|request| request.op.is_write()) {
             request.earlier_xids.push(request.reply_xid);
             request.take_next_xid(&mut self.last_write_xid);
@@ -203,7 +203,7 @@ impl Requests {
     }
 
     /// Removes and returns the request that a reply belongs to.
-    pub fn take(&mut self, reply_xid: i32) -> Option<Answered> {
+    pub(crate) fn take(&mut self, reply_xid: i32) -> Option<Answered> {
         let has_xid = |request: &Request| request.xids().any(|xid| xid == reply_xid);
         let index = self.queue.iter().position(has_xid)?;
         let request = self.queue.remove(index)?;
@@ -215,7 +215,7 @@ impl Requests {
     }
 
     /// Frees the memory that a burst of requests has left behind.
-    pub fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         self.queue.shrink_to(IDLE_CAPACITY);
     }
 }

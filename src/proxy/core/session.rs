@@ -138,7 +138,7 @@ impl Session {
     }
 
     /// Returns the size of the requests that the session keeps until they are answered.
-    pub fn unanswered_bytes(&self) -> usize {
+    pub(crate) fn unanswered_bytes(&self) -> usize {
         self.requests.bytes()
     }
 
@@ -193,7 +193,7 @@ impl Session {
     }
 
     /// Offers the client's next frame.
-    pub fn on_client_frame(&mut self, frame: &[u8], cx: &mut Context<'_>) -> Offer {
+    pub(crate) fn on_client_frame(&mut self, frame: &[u8], cx: &mut Context<'_>) -> Offer {
         if !self.is_client_waiting() {
             self.waiting_since = cx.now;
         }
@@ -225,7 +225,7 @@ impl Session {
     }
 
     /// Handles the end of the member connection, after its last complete frame, or the failure to establish it.
-    pub fn on_member_closed(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn on_member_closed(&mut self, cx: &mut Context<'_>) {
         match self.phase {
             Phase::Opening(_) => self.open_on_next_member(cx),
             Phase::Forwarding | Phase::Leaving { .. } => self.investigate_close(cx),
@@ -235,7 +235,7 @@ impl Session {
     }
 
     /// Handles the session's deadline, or news about its member. Needless calls are harmless.
-    pub fn on_wake(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn on_wake(&mut self, cx: &mut Context<'_>) {
         let has_failed = self.member.as_ref().is_some_and(|name| cx.pool.has_failed(name));
         match &self.phase {
             Phase::Closed(_) => {}

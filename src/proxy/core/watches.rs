@@ -29,11 +29,11 @@ const LISTS: [u8; 5] = [DATA, EXIST, CHILD, PERSISTENT, RECURSIVE];
 const ENTRY_BYTES: usize = 48;
 
 /// The size of the paths in one request that restores watches, as in the Java client.
-pub const BATCH_BYTES_MAX: usize = 128 * 1024;
+pub(crate) const BATCH_BYTES_MAX: usize = 128 * 1024;
 
 /// The watches of one session.
 #[derive(Default)]
-pub struct Watches {
+pub(crate) struct Watches {
     by_path: BTreeMap<Box<str>, u8>,
     bytes: usize,
     /// The number of paths with a persistent or recursive watch.
@@ -42,28 +42,28 @@ pub struct Watches {
 
 impl Watches {
     /// Returns whether the session has no watch.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_path.is_empty()
     }
 
     /// Returns roughly how much memory the table uses.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns whether a watch is persistent. setWatches reports nothing that such a watch has missed.
-    pub fn has_persistent(&self) -> bool {
+    pub(crate) fn has_persistent(&self) -> bool {
         self.persistent_count > 0
     }
 
     /// Returns whether a missing node is watched. setWatches does not report one that was created and deleted.
-    pub fn awaits_creation(&self) -> bool {
+    pub(crate) fn awaits_creation(&self) -> bool {
         self.by_path.values().any(|kinds| kinds & EXIST != 0)
     }
 
     /// Enters the watches of a client's own setWatches when it is sent, because their events can precede its reply.
     /// Returns `None` if the table cannot represent them.
-    pub fn on_set_watches(&mut self, op: OpCode, body: &[u8]) -> Option<()> {
+    pub(crate) fn on_set_watches(&mut self, op: OpCode, body: &[u8]) -> Option<()> {
         let lists = if op == OpCode::SetWatches2 {
             let request: SetWatches2<'_> = decode(body).ok()?;
             vec![
@@ -87,7 +87,7 @@ impl Watches {
     }
 
     /// Updates the table for an answered request. Returns `None` if the table cannot represent its effect.
-    pub fn on_reply(&mut self, op: OpCode, body: &[u8], err: i32) -> Option<()> {
+    pub(crate) fn on_reply(&mut self, op: OpCode, body: &[u8], err: i32) -> Option<()> {
         match op {
             OpCode::Exists if err == Code::NoNode.to_i32() => self.on_read(body, EXIST)?,
             OpCode::SetWatches | OpCode::SetWatches2 if err != 0 => return None,
@@ -133,7 +133,7 @@ impl Watches {
     }
 
     /// Removes the one-shot watches that an event consumes. Returns whether there were any.
-    pub fn on_event(&mut self, event: &WatcherEvent<'_>) -> bool {
+    pub(crate) fn on_event(&mut self, event: &WatcherEvent<'_>) -> bool {
         let consumed = match event.event {
             kind if kind == EventKind::ChildrenChanged.to_wire() => CHILD,
             kind if kind == EventKind::Deleted.to_wire() => DATA | EXIST | CHILD,
@@ -181,7 +181,7 @@ impl Watches {
     }
 
     /// Returns the watches in batches that each fit into one request. There is at least one batch.
-    pub fn batches(&self, relative_zxid: i64) -> Vec<SetWatches2<'_>> {
+    pub(crate) fn batches(&self, relative_zxid: i64) -> Vec<SetWatches2<'_>> {
         let mut batches = Vec::new();
         let mut lists = <[Vec<_>; LISTS.len()]>::default();
         let mut batch_bytes = 0;

@@ -24,7 +24,7 @@ pub(crate) struct Epoll {
 
 impl Epoll {
     /// Creates an epoll instance that watches nothing yet.
-    pub fn new() -> io::Result<Epoll> {
+    pub(crate) fn new() -> io::Result<Epoll> {
         let fd = epoll::create(CreateFlags::CLOEXEC)?;
         Ok(Epoll {
             fd,
@@ -34,20 +34,20 @@ impl Epoll {
     }
 
     /// Starts reporting the events of `source`. Returns the key for [`unwatch`](Epoll::unwatch).
-    pub fn watch(&mut self, source: Rc<Source>) -> io::Result<usize> {
+    pub(crate) fn watch(&mut self, source: Rc<Source>) -> io::Result<usize> {
         let data = EventData::new_u64(self.sources.vacant_key() as u64);
         epoll::add(&self.fd, &*source, data, source.interest | EventFlags::ET)?;
         Ok(self.sources.insert(source))
     }
 
     /// Stops reporting a source's events. Closing it is not enough, because a child process may have a copy.
-    pub fn unwatch(&mut self, key: usize) {
+    pub(crate) fn unwatch(&mut self, key: usize) {
         let source = self.sources.remove(key);
         epoll::delete(&self.fd, &*source).expect("the source is registered and open");
     }
 
     /// Delivers the events that have arrived. If `sleeps`, waits for one first.
-    pub fn poll(&mut self, sleeps: bool) {
+    pub(crate) fn poll(&mut self, sleeps: bool) {
         let timeout = if sleeps { None } else { Some(Timespec::default()) };
         match epoll::wait(&self.fd, spare_capacity(&mut self.events), timeout.as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}

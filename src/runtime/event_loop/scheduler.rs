@@ -58,7 +58,7 @@ struct AliveGuard {
 impl Scheduler {
     /// Creates a scheduler. Other threads write to `eventfd` to end the loop's sleep; a loop that never sleeps needs
     /// none.
-    pub fn new(eventfd: Option<OwnedFd>) -> Scheduler {
+    pub(crate) fn new(eventfd: Option<OwnedFd>) -> Scheduler {
         let inbox = Mutex::new(Inbox {
             tasks: Vec::new(),
             is_main_woken: true,
@@ -78,7 +78,7 @@ impl Scheduler {
     }
 
     /// Creates a task and polls it once.
-    pub fn spawn<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> Task<T> {
+    pub(crate) fn spawn<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> Task<T> {
         let guard = AliveGuard {
             scheduler: Rc::clone(self),
             key: self.alive.borrow().vacant_key(),
@@ -99,7 +99,7 @@ impl Scheduler {
     }
 
     /// Completes after the next poll for events, and after the tasks that the poll woke.
-    pub async fn yield_now(&self) {
+    pub(crate) async fn yield_now(&self) {
         let mut has_yielded = false;
         poll_fn(|cx| {
             if has_yielded {
@@ -113,17 +113,17 @@ impl Scheduler {
     }
 
     /// Returns the waker of the main future, which is not a task because it may borrow from its caller.
-    pub fn main_waker(&self) -> Waker {
+    pub(crate) fn main_waker(&self) -> Waker {
         Arc::clone(&self.remote).into()
     }
 
     /// Returns whether the main future was woken since the last call.
-    pub fn take_main_wake_up(&self) -> bool {
+    pub(crate) fn take_main_wake_up(&self) -> bool {
         self.remote.needs_look.load(Relaxed) && mem::take(&mut self.remote.inbox().is_main_woken)
     }
 
     /// Runs tasks until none is runnable, or `count_max` have run. Returns how many have run.
-    pub fn run_tasks(&self, count_max: usize) -> usize {
+    pub(crate) fn run_tasks(&self, count_max: usize) -> usize {
         for count in 0..count_max {
             let Some(task) = self.runnable.borrow_mut().pop_front() else {
                 return count;
@@ -134,7 +134,7 @@ impl Scheduler {
     }
 
     /// Returns whether there is nothing to run. If so, the next wake-up from another thread writes to the eventfd.
-    pub fn prepare_to_sleep(&self) -> bool {
+    pub(crate) fn prepare_to_sleep(&self) -> bool {
         let mut inbox = self.remote.inbox();
         inbox.is_sleeping = !self.has_work_with(&inbox);
         self.remote.needs_look.store(true, Relaxed);
@@ -142,7 +142,7 @@ impl Scheduler {
     }
 
     /// Returns whether there is something to run.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.has_work_with(&self.remote.inbox())
     }
 
@@ -152,7 +152,7 @@ impl Scheduler {
     }
 
     /// Queues the tasks that other threads have woken, and then those that have yielded.
-    pub fn collect_tasks(&self) {
+    pub(crate) fn collect_tasks(&self) {
         if self.remote.needs_look.load(Relaxed) {
             let mut inbox = self.remote.inbox();
             inbox.is_sleeping = false;
@@ -165,7 +165,7 @@ impl Scheduler {
     }
 
     /// Drops the future of every task. This must happen on the loop's thread, because the futures are not `Send`.
-    pub fn drop_tasks(&self) {
+    pub(crate) fn drop_tasks(&self) {
         // Further rounds are needed if a destructor spawns a task, or another thread is in the middle of a wake-up.
         while !self.alive.borrow().is_empty() {
             for (_, waker) in self.alive.borrow().iter() {

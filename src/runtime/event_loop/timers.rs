@@ -37,7 +37,7 @@ struct CancelOnDrop<'t> {
 
 impl Timers {
     /// Creates the timers. `timerfd` ends the loop's sleep; a simulated loop and glommio need none.
-    pub fn new(timerfd: Option<OwnedFd>) -> Timers {
+    pub(crate) fn new(timerfd: Option<OwnedFd>) -> Timers {
         Timers {
             waiting: RefCell::default(),
             serial: Cell::new(0),
@@ -47,7 +47,7 @@ impl Timers {
     }
 
     /// Returns the earliest deadline.
-    pub fn earliest(&self) -> Option<Instant> {
+    pub(crate) fn earliest(&self) -> Option<Instant> {
         let waiting = self.waiting.borrow();
         let (key, _) = waiting.first_key_value()?;
         Some(key.deadline)
@@ -55,7 +55,7 @@ impl Timers {
 
     /// Completes after `deadline`. It yields even if the deadline has passed, so that a loop of short sleeps cannot
     /// starve other tasks.
-    pub async fn wait_until(&self, deadline: Instant) {
+    pub(crate) async fn wait_until(&self, deadline: Instant) {
         let serial = self.serial.get();
         self.serial.set(serial + 1);
         let key = Key { deadline, serial };
@@ -74,7 +74,7 @@ impl Timers {
     }
 
     /// Wakes the timers whose deadline is at or before `now`, earliest first.
-    pub fn fire(&self, now: Instant) {
+    pub(crate) fn fire(&self, now: Instant) {
         let mut waiting = self.waiting.borrow_mut();
         while let Some(timer) = waiting.first_entry()
             && timer.key().deadline <= now
@@ -87,7 +87,7 @@ impl Timers {
     }
 
     /// Makes the timerfd expire no later than the earliest deadline.
-    pub fn arm(&self) {
+    pub(crate) fn arm(&self) {
         let (Some(earliest), Some(timerfd)) = (self.earliest(), &self.timerfd) else {
             return;
         };
@@ -110,7 +110,7 @@ impl Timers {
 
     /// Returns the number of timers that have neither fired nor been cancelled.
     #[cfg(test)]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waiting.borrow().len()
     }
 }

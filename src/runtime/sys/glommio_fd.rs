@@ -13,14 +13,14 @@ pub(crate) struct SharedStream {
 
 impl SharedStream {
     /// Wraps a stream that belongs to the current glommio executor.
-    pub fn new(stream: TcpStream) -> SharedStream {
+    pub(crate) fn new(stream: TcpStream) -> SharedStream {
         SharedStream {
             stream: RefCell::new(stream),
         }
     }
 
     /// Borrows the stream as a reader and writer. Its type is hidden, so that the caller cannot replace it.
-    pub fn io(&self) -> RefMut<'_, impl futures_lite::AsyncRead + futures_lite::AsyncWrite + Unpin + use<>> {
+    pub(crate) fn io(&self) -> RefMut<'_, impl futures_lite::AsyncRead + futures_lite::AsyncWrite + Unpin + use<>> {
         self.stream.borrow_mut()
     }
 }

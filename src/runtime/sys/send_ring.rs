@@ -35,7 +35,7 @@ pub(crate) struct SendRing {
 
 impl SendRing {
     /// Creates a ring that only this thread may use. That needs Linux 6.1 or later.
-    pub fn new() -> io::Result<SendRing> {
+    pub(crate) fn new() -> io::Result<SendRing> {
         let mut builder = IoUring::builder();
         builder.setup_submit_all().setup_single_issuer().setup_defer_taskrun();
         let ring = builder.build(SENDS_MAX as u32)?;
@@ -44,7 +44,7 @@ impl SendRing {
 
     /// Makes at most [`SENDS_MAX`] sends, and returns the ring for reuse. If the kernel does not accept all requests,
     /// the rest are not sent, and the ring is dropped.
-    pub fn send(mut self, sends: &mut [SocketSend<'_>]) -> Option<SendRing> {
+    pub(crate) fn send(mut self, sends: &mut [SocketSend<'_>]) -> Option<SendRing> {
         let mut submissions = self.ring.submission();
         for (index, send) in sends.iter().enumerate() {
             let len = u32::try_from(send.bytes.len()).unwrap_or(u32::MAX);

@@ -85,7 +85,7 @@ pub(crate) fn with_likely_cause(error: io::Error) -> io::Error {
 
 impl Ring {
     /// Creates a ring that only this thread may use.
-    pub fn new() -> io::Result<Ring> {
+    pub(crate) fn new() -> io::Result<Ring> {
         let mut builder = IoUring::builder();
         builder.setup_cqsize(COMPLETIONS_MAX).setup_submit_all();
         builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
@@ -103,7 +103,7 @@ impl Ring {
     }
 
     /// Starts reporting the events of `source`. Returns the key for [`unwatch`](Ring::unwatch).
-    pub fn watch(&mut self, source: Rc<Source>) -> usize {
+    pub(crate) fn watch(&mut self, source: Rc<Source>) -> usize {
         let request = poll_request(&source);
         let operation = Operation::Watch {
             source,
@@ -113,7 +113,7 @@ impl Ring {
     }
 
     /// Stops reporting a source's events. The source is released by a later poll.
-    pub fn unwatch(&mut self, key: usize) {
+    pub(crate) fn unwatch(&mut self, key: usize) {
         let Operation::Watch { is_cancelled, .. } = &mut self.operations[key] else {
             unreachable!("a watch's key")
         };
@@ -125,7 +125,7 @@ impl Ring {
 
     /// Starts writing `buffer[range]` at `offset`, on a worker of the kernel. A write that this thread started itself
     /// could block it: on the journal to update the file's timestamps, and in older kernels on a frozen file system.
-    pub fn write(
+    pub(crate) fn write(
         &mut self,
         file: Arc<fs::File>,
         buffer: Vec<u8>,
@@ -156,7 +156,7 @@ impl Ring {
     }
 
     /// Submits the queued requests, and delivers the completions that have arrived. If `sleeps`, waits for one first.
-    pub fn poll(&mut self, sleeps: bool) {
+    pub(crate) fn poll(&mut self, sleeps: bool) {
         // The kernel may deliver only a few completions per call, so this function loops. The loop is bounded, so that
         // tasks can run during a flood of events. The bound grows by two for each queued request, because the request
         // may be a cancellation, which produces two completions. With a fixed bound, tasks could close sockets faster

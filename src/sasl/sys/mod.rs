@@ -215,7 +215,7 @@ impl Drop for Name {
 
 /// Credentials for verifying tickets as a server, or for obtaining them as a client.
 #[derive(Debug)]
-pub struct Credentials(Handle);
+pub(crate) struct Credentials(Handle);
 
 // SAFETY: the library allows any thread to use a handle, but only one at a time. The type is not `Sync`, which ensures
 // that.
@@ -226,7 +226,7 @@ impl Credentials {
     ///
     /// # Errors
     /// If the keytab is missing or has no key, or the library cannot be loaded or is older than version 1.18.
-    pub fn of_keytab(keytab: &Path, replay_cache: &Path) -> Result<Credentials, GssError> {
+    pub(crate) fn of_keytab(keytab: &Path, replay_cache: &Path) -> Result<Credentials, GssError> {
         let mut cache_name = OsString::from("file2:");
         cache_name.push(replay_cache);
         let store = [(c"keytab", keytab.as_os_str()), (c"rcache", cache_name.as_os_str())];
@@ -238,7 +238,7 @@ impl Credentials {
     ///
     /// # Errors
     /// If the store yields no ticket, or the library cannot be loaded.
-    pub fn of_client(principal: Option<&str>, store: &[(&CStr, &OsStr)]) -> Result<Credentials, GssError> {
+    pub(crate) fn of_client(principal: Option<&str>, store: &[(&CStr, &OsStr)]) -> Result<Credentials, GssError> {
         Credentials::acquire(principal, GSS_C_INITIATE, store)
     }
 
@@ -307,7 +307,7 @@ impl Drop for Credentials {
 
 /// A security context between a client and a server.
 #[derive(Debug)]
-pub struct Context {
+pub(crate) struct Context {
     handle: Handle,
     /// The client's principal, once it is authenticated.
     peer: Option<String>,
@@ -332,7 +332,7 @@ impl Context {
     ///
     /// # Errors
     /// If no ticket can be obtained.
-    pub fn initiate(&mut self, credentials: &Credentials, server: &str) -> Result<Vec<u8>, GssError> {
+    pub(crate) fn initiate(&mut self, credentials: &Credentials, server: &str) -> Result<Vec<u8>, GssError> {
         let library = library()?;
         let server = Name::of(server)?;
         let mut minor = 0;
@@ -370,7 +370,7 @@ impl Context {
     ///
     /// # Errors
     /// If the token is not valid.
-    pub fn accept(&mut self, credentials: &Credentials, token: &[u8]) -> Result<(Vec<u8>, bool), GssError> {
+    pub(crate) fn accept(&mut self, credentials: &Credentials, token: &[u8]) -> Result<(Vec<u8>, bool), GssError> {
         let library = library()?;
         let mut minor = 0;
         let mut peer = ptr::null_mut();
@@ -409,7 +409,7 @@ impl Context {
     }
 
     /// Returns the client's principal, as `name[/host]@REALM`.
-    pub fn peer(&self) -> Option<&str> {
+    pub(crate) fn peer(&self) -> Option<&str> {
         self.peer.as_deref()
     }
 
@@ -417,7 +417,7 @@ impl Context {
     ///
     /// # Errors
     /// If the context is not established.
-    pub fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
+    pub(crate) fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         self.transform(message, |library, minor, input, output| {
             let encrypts = 0;
             let default_qop = 0;
@@ -440,7 +440,7 @@ impl Context {
     ///
     /// # Errors
     /// If the signature is not valid.
-    pub fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
+    pub(crate) fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         self.transform(message, |library, minor, input, output| {
             // SAFETY: `transform` checks that the context is not null, and the other pointers refer to its locals.
             unsafe { (library.unwrap)(minor, self.handle, input, output, ptr::null_mut(), ptr::null_mut()) }

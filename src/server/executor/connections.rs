@@ -313,7 +313,7 @@ impl Connections {
 
     /// Closes connections whose handshake takes longer than `timeout_ms`, rounded up to a multiple of it as in
     /// ZooKeeper's expiry queue.
-    pub async fn expire_handshakes(self: Rc<Self>, timeout_ms: i64) {
+    pub(crate) async fn expire_handshakes(self: Rc<Self>, timeout_ms: i64) {
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
         loop {
             sleep(timeout).await;

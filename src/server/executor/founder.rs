@@ -21,7 +21,7 @@ const MARKER: &str = "initialize";
 ///
 /// # Errors
 /// The epochs cannot be saved.
-pub async fn take_marker<D: Disk>(
+pub(crate) async fn take_marker<D: Disk>(
     disk: &D,
     config: &Config,
     store: &MemberStore<D>,

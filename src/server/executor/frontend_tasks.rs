@@ -31,7 +31,7 @@ use crate::frontend::inspect::visibility;
 use crate::mailbox::messages::ToReplica;
 
 /// Builds the replies that have waited, slice by slice. The end of each turn wakes this task again if more are due.
-pub async fn step_long_replies(roles: Rc<Roles>) {
+pub(crate) async fn step_long_replies(roles: Rc<Roles>) {
     let wakeups = Rc::clone(&roles.frontend().context().wakeups);
     loop {
         wakeups.long_reply.wait().await;
@@ -42,7 +42,7 @@ pub async fn step_long_replies(roles: Rc<Roles>) {
 }
 
 /// Periodically checks paused and stalled connections, reports to the replica, and frees unused memory.
-pub async fn check_connections(roles: Rc<Roles>) {
+pub(crate) async fn check_connections(roles: Rc<Roles>) {
     let shared = Arc::clone(&roles.frontend().context().shared);
     let mut releaser = Releaser::start(shared);
     roles.serve(Now::read(), |frontend| report_running(frontend.context()));
@@ -66,7 +66,7 @@ fn report_running(context: &Context) {
 }
 
 /// Sends the replies that earlier turns have left over.
-pub async fn flush_rest(roles: Rc<Roles>) {
+pub(crate) async fn flush_rest(roles: Rc<Roles>) {
     let wakeups = Rc::clone(&roles.frontend().context().wakeups);
     loop {
         wakeups.flush.wait().await;
@@ -78,7 +78,7 @@ pub async fn flush_rest(roles: Rc<Roles>) {
 }
 
 /// Serves status queries from other threads.
-pub async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<FourLetterCommand, StatusReport>) {
+pub(crate) async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<FourLetterCommand, StatusReport>) {
     loop {
         let request = channel.next().await;
         let now = Now::read();
@@ -89,7 +89,7 @@ pub async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<Four
 }
 
 /// Serves node queries from other threads, concurrently.
-pub async fn serve_node_queries(roles: Rc<Roles>, channel: RequestChannel<NodeQuery, Result<NodeView, Code>>) {
+pub(crate) async fn serve_node_queries(roles: Rc<Roles>, channel: RequestChannel<NodeQuery, Result<NodeView, Code>>) {
     loop {
         let request = channel.next().await;
         runtime::spawn(browse(Rc::clone(&roles), request.body, request.reply)).detach();
@@ -97,7 +97,7 @@ pub async fn serve_node_queries(roles: Rc<Roles>, channel: RequestChannel<NodeQu
 }
 
 /// Serves the admin thread's queries about the paths that a caller may see, concurrently.
-pub async fn serve_reach_queries(roles: Rc<Roles>) {
+pub(crate) async fn serve_reach_queries(roles: Rc<Roles>) {
     let channel = roles.frontend().context().shared.reach_queries.clone();
     loop {
         let request = channel.next().await;
@@ -122,7 +122,7 @@ async fn follow_paths(roles: Rc<Roles>, query: ReachQuery, reply: oneshot::Sende
 }
 
 /// Applies reloaded settings.
-pub async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
+pub(crate) async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
     let mut seen_version = 0;
     loop {
         let config = reloads.next(&mut seen_version).await;
@@ -131,7 +131,7 @@ pub async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
 }
 
 /// Times out status queries that wait for an unresponsive frontend.
-pub async fn time_out_status_queries(roles: Rc<Roles>) {
+pub(crate) async fn time_out_status_queries(roles: Rc<Roles>) {
     let wakeups = Rc::clone(&roles.frontend().context().wakeups);
     // Returns whether any query is still pending.
     let expire = |now| roles.serve(now, |frontend| frontend.expire_status_queries(now));
@@ -145,7 +145,7 @@ pub async fn time_out_status_queries(roles: Rc<Roles>) {
 }
 
 /// Sends clients the results of their Kerberos ticket verification.
-pub async fn deliver_kerberos_results(roles: Rc<Roles>) {
+pub(crate) async fn deliver_kerberos_results(roles: Rc<Roles>) {
     let Some(mut results) = roles.frontend().authenticator().kerberos.results.take() else {
         return;
     };

@@ -56,7 +56,7 @@ impl VolumeSize {
 }
 
 /// Sets the limits with which a server starts.
-pub fn publish_first<H: Host>(context: &ExecutorContext) {
+pub(crate) fn publish_first<H: Host>(context: &ExecutorContext) {
     let resources = H::resources(&context.config.local);
     publish(context, &context.config, resources);
 }

@@ -111,7 +111,7 @@ fn early_commit_policy(membership: &Membership, config: &Config) -> EarlyCommitP
 }
 
 /// Returns a member's first session id. The top byte is the member's id, so members never generate the same session id.
-pub fn first_session(membership: &Membership, now_ms: u64) -> SessionId {
+pub(crate) fn first_session(membership: &Membership, now_ms: u64) -> SessionId {
     let sid = (membership.my_id.to_u64() & 0xff) as u8;
     tree::session::first_session_id(sid, now_ms)
 }

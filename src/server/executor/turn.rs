@@ -11,7 +11,7 @@
 //! A turn does a bounded amount of [work](runtime::work). Between turns, the executor must get to poll its sockets
 //! and timers: [`client_gate`] ensures that for client tasks, and the other tasks here yield by themselves.
 
-pub mod client_gate;
+pub(crate) mod client_gate;
 pub mod inspector;
 pub(super) mod readers;
 mod timing;
@@ -112,7 +112,7 @@ impl Roles {
     }
 
     /// Spawns a task that works for clients. It waits while clients have used up their share of the executor's time.
-    pub fn spawn_client<F: Future<Output = ()> + 'static>(&self, make: impl FnOnce() -> F + 'static) {
+    pub(crate) fn spawn_client<F: Future<Output = ()> + 'static>(&self, make: impl FnOnce() -> F + 'static) {
         runtime::spawn(Rc::clone(&self.gate).run(make)).detach();
     }
 
@@ -133,7 +133,7 @@ impl Roles {
     ///
     /// # Panics
     /// If the replica is not on this executor.
-    pub fn with_replica<R>(&self, now: Now, action: impl FnOnce(&mut Replica) -> R) -> R {
+    pub(crate) fn with_replica<R>(&self, now: Now, action: impl FnOnce(&mut Replica) -> R) -> R {
         self.turn(Cause::Housekeeping, now, || action(&mut self.replica()))
     }
 
@@ -160,7 +160,7 @@ impl Roles {
     }
 
     /// Whether the frontend is on this executor.
-    pub fn has_frontend(&self) -> bool {
+    pub(crate) fn has_frontend(&self) -> bool {
         self.frontend.is_some()
     }
 

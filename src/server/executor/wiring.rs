@@ -136,7 +136,7 @@ pub struct LogEnds {
 
 /// Returns the wiring of the heartbeat thread, and connects it to the link's in `wirings`. To the thread, the link's
 /// executor looks like a replica. Returns `None` if the plan has no link role.
-pub fn wire_heartbeat(plan: &Plan, wirings: &mut [Wiring]) -> Option<Wiring> {
+pub(crate) fn wire_heartbeat(plan: &Plan, wirings: &mut [Wiring]) -> Option<Wiring> {
     let link = &mut wirings[plan.holders(Role::Link).next()?];
     let (to_thread, commands) = MailboxEnds::between_executors();
     let (events, from_thread) = MailboxEnds::between_executors();

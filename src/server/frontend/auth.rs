@@ -3,7 +3,7 @@
 //! Invariant: a connection is not read while its Kerberos ticket is being verified.
 
 pub(crate) mod audit;
-pub mod kerberos;
+pub(crate) mod kerberos;
 
 use std::net::SocketAddr;
 
@@ -124,7 +124,7 @@ impl Authenticator {
     }
 
     /// Handles a SASL packet (opcode 102). One without a token closes the connection, as in ZooKeeper.
-    pub fn on_sasl(
+    pub(crate) fn on_sasl(
         &mut self,
         client: &mut Responder<'_>,
         request: RequestContext,
@@ -153,7 +153,7 @@ impl Authenticator {
 
     /// Handles the result of verifying a Kerberos ticket. The reader learns its next action from the connection's
     /// phase.
-    pub fn on_verified(&mut self, client: &mut Responder<'_>, result: VerifyResult) {
+    pub(crate) fn on_verified(&mut self, client: &mut Responder<'_>, result: VerifyResult) {
         *client.conn.credentials_mut().login_mut() = match result.exchange {
             Some(exchange) => SaslState::AwaitingKerberosToken(exchange),
             None => SaslState::Finished,
@@ -163,7 +163,7 @@ impl Authenticator {
     }
 
     /// Gives a new connection the identities that its PROXY protocol header states.
-    pub fn on_header(&mut self, client: &mut Responder<'_>, sender: SocketAddr, header: &Header) {
+    pub(crate) fn on_header(&mut self, client: &mut Responder<'_>, sender: SocketAddr, header: &Header) {
         client.conn.set_sender(ProxySender {
             address: sender.ip(),
             terminates_tls: header.subject.is_some(),
@@ -185,7 +185,7 @@ impl Authenticator {
     }
 
     /// Counts and logs a rejected TLS connection.
-    pub fn on_tls_rejection(&mut self, client: &mut Responder<'_>, rejection: &TlsRejection) {
+    pub(crate) fn on_tls_rejection(&mut self, client: &mut Responder<'_>, rejection: &TlsRejection) {
         let counter = match rejection {
             TlsRejection::TooManyHandshakes => Counter::TlsHandshakeExceeded,
             TlsRejection::Gone | TlsRejection::Reported(_) => Counter::UnsuccessfulHandshake,

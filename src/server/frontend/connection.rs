@@ -8,11 +8,11 @@
 //! - A closed connection is removed by its reader, which is woken if it is waiting.
 //! - When the client gains an identity, the events that were withheld for lack of permission are checked again.
 
-pub mod backpressure;
-pub mod budget;
-pub mod client_link;
+pub(crate) mod backpressure;
+pub(crate) mod budget;
+pub(crate) mod client_link;
 mod credentials;
-pub mod incoming;
+pub(crate) mod incoming;
 mod notifications;
 pub(crate) mod pace;
 pub(crate) mod proxy_port;
@@ -24,7 +24,7 @@ pub(crate) mod shed;
 mod stall;
 mod stats;
 pub(crate) mod table;
-pub mod tls;
+pub(crate) mod tls;
 pub(crate) mod unbuilt;
 mod withheld;
 pub(crate) mod wrong_protocol;
@@ -151,7 +151,7 @@ impl Conn {
     }
 
     /// Accepts a handshake with the negotiated timeout. Nothing more is read until the replica has decided.
-    pub fn begin_establishing(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
+    pub(crate) fn begin_establishing(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
         self.phase = Phase::Establishing;
         self.session.negotiate(handshake, timeout_ms);
     }
@@ -167,14 +167,14 @@ impl Conn {
     }
 
     /// Starts serving the session that the replica has granted, and wakes the reader.
-    pub fn begin_serving(&mut self, session: SessionId) {
+    pub(crate) fn begin_serving(&mut self, session: SessionId) {
         self.phase = Phase::Serving;
         self.session.grant(session);
         self.reader.notify();
     }
 
     /// Reads no further request. The outstanding ones are still answered.
-    pub fn stop_reading(&mut self) {
+    pub(crate) fn stop_reading(&mut self) {
         if self.phase != Phase::Finished {
             self.phase = Phase::Closing;
         }
@@ -187,7 +187,7 @@ impl Conn {
     }
 
     /// Returns whether a handshake has been accepted, even if it has not been answered yet.
-    pub fn has_asked_for_session(&self) -> bool {
+    pub(crate) fn has_asked_for_session(&self) -> bool {
         self.session.is_negotiated()
     }
 
@@ -217,12 +217,12 @@ impl Conn {
     }
 
     /// Makes the reader check whether it can continue.
-    pub fn wake_reader(&self) {
+    pub(crate) fn wake_reader(&self) {
         self.reader.notify();
     }
 
     /// Sends the rest of the outbox in a separate task, which then wakes whatever has waited for that.
-    pub fn flush_rest(&self, wakeups: &Rc<Wakeups>) {
+    pub(crate) fn flush_rest(&self, wakeups: &Rc<Wakeups>) {
         let id = self.id;
         let reader = Rc::clone(&self.reader);
         let wakeups = Rc::clone(wakeups);
@@ -235,7 +235,7 @@ impl Conn {
 
     /// Wakes whatever has waited for the outbox, because a flush has emptied it at once.
     #[inline]
-    pub fn on_flushed(&mut self, wakeups: &Wakeups) {
+    pub(crate) fn on_flushed(&mut self, wakeups: &Wakeups) {
         if self.unbuilt.is_none() {
             self.notifications.cap_unsent(0);
         }
@@ -253,12 +253,12 @@ impl Conn {
     }
 
     /// Returns the measurement of that pace, to advance it.
-    pub fn pace_meter(&mut self) -> &mut PaceMeter {
+    pub(crate) fn pace_meter(&mut self) -> &mut PaceMeter {
         &mut self.pace
     }
 
     /// Returns for how long a large request or the unsent replies have made no progress, if there are any.
-    pub fn stalled_for(&mut self, now: Now) -> Option<Duration> {
+    pub(crate) fn stalled_for(&mut self, now: Now) -> Option<Duration> {
         let is_being_read = self.phase == Phase::Serving && !self.pause.is_paused();
         let arrived_bytes = self.memory.arrived_of_large_request().filter(|_| is_being_read);
         self.stall.check(&*self.link, arrived_bytes, now.instant)
@@ -277,45 +277,45 @@ impl Conn {
     }
 
     /// Returns the length of all output that is encoded and not sent.
-    pub fn output_bytes(&self) -> usize {
+    pub(crate) fn output_bytes(&self) -> usize {
         let held_bytes = self.unbuilt().map_or(0, |unbuilt| unbuilt.held().pending_bytes());
         held_bytes + self.link.pending_bytes()
     }
 
     /// Returns whether the connection ends as soon as its remaining replies are built.
-    pub fn awaits_last_replies(&self) -> bool {
+    pub(crate) fn awaits_last_replies(&self) -> bool {
         self.phase == Phase::Finished && self.unbuilt.is_some() && !self.link.is_closed()
     }
 
     /// Returns the unbuilt replies, if there are any.
     #[inline]
-    pub fn unbuilt(&self) -> Option<&UnbuiltReplies> {
+    pub(crate) fn unbuilt(&self) -> Option<&UnbuiltReplies> {
         self.unbuilt.as_deref()
     }
 
     /// Returns the reply that is built next.
-    pub fn oldest_unbuilt(&self) -> Option<&LongReply> {
+    pub(crate) fn oldest_unbuilt(&self) -> Option<&LongReply> {
         self.unbuilt()?.iter().next()
     }
 
     /// Returns the reply that is built next, to write a slice of it.
-    pub fn oldest_unbuilt_mut(&mut self) -> Option<&mut LongReply> {
+    pub(crate) fn oldest_unbuilt_mut(&mut self) -> Option<&mut LongReply> {
         self.unbuilt.as_mut()?.oldest_mut()
     }
 
     /// Gives a reply the next place in the output.
-    pub fn push_unbuilt(&mut self, request: RequestContext, reply: LongReply) {
+    pub(crate) fn push_unbuilt(&mut self, request: RequestContext, reply: LongReply) {
         let new = || Box::new(UnbuiltReplies::new(&self.link.outbox()));
         self.unbuilt.get_or_insert_with(new).push(request, reply);
     }
 
     /// Removes the oldest unbuilt reply. Once it is in the outbox, call [`Conn::release_held_output`].
-    pub fn pop_unbuilt(&mut self) -> Option<(RequestContext, LongReply)> {
+    pub(crate) fn pop_unbuilt(&mut self) -> Option<(RequestContext, LongReply)> {
         self.unbuilt.as_mut()?.pop()
     }
 
     /// Moves the output that no unbuilt reply precedes to the outbox.
-    pub fn release_held_output(&mut self) {
+    pub(crate) fn release_held_output(&mut self) {
         if let Some(unbuilt) = &mut self.unbuilt {
             unbuilt.release_held(&mut self.link.outbox());
         }
@@ -323,7 +323,7 @@ impl Conn {
     }
 
     /// Frees the unbuilt replies of a closed connection, and the output that has waited for them.
-    pub fn discard_unbuilt(&mut self, tree: &mut Tree, lists: &mut SharedLists) {
+    pub(crate) fn discard_unbuilt(&mut self, tree: &mut Tree, lists: &mut SharedLists) {
         while let Some((_, reply)) = self.pop_unbuilt() {
             reply.release(tree, lists);
         }
@@ -332,23 +332,23 @@ impl Conn {
 
     /// Returns what the next reply waits for, other than the replica.
     #[inline]
-    pub fn reply_wait(&self) -> Option<ReplyWait> {
+    pub(crate) fn reply_wait(&self) -> Option<ReplyWait> {
         self.reply_wait
     }
 
     /// Returns whether the next reply waits for the client or for memory. No request is read meanwhile.
     #[inline]
-    pub fn is_reply_blocked(&self) -> bool {
+    pub(crate) fn is_reply_blocked(&self) -> bool {
         matches!(self.reply_wait, Some(ReplyWait::Client | ReplyWait::Memory))
     }
 
     /// Returns whether the next request or the next reply waits for memory.
-    pub fn waits_for_memory(&self) -> bool {
+    pub(crate) fn waits_for_memory(&self) -> bool {
         self.reply_wait == Some(ReplyWait::Memory) || self.pause.waits_for_memory()
     }
 
     /// Records what the next reply waits for. Only `ReplySchedule` calls this.
-    pub fn begin_reply_wait(&mut self, wait: ReplyWait) {
+    pub(crate) fn begin_reply_wait(&mut self, wait: ReplyWait) {
         self.reply_wait = Some(wait);
         if self.is_reply_blocked() {
             self.pipeline.park();
@@ -356,7 +356,7 @@ impl Conn {
     }
 
     /// Records that the wait has ended.
-    pub fn end_reply_wait(&mut self) {
+    pub(crate) fn end_reply_wait(&mut self) {
         self.reply_wait = None;
         self.pipeline.unpark();
     }
@@ -393,7 +393,7 @@ impl Conn {
     }
 
     /// Calls [`touch`](Conn::touch) for a connection that is not being read, unless its client has closed it.
-    pub fn touch_if_connected(&mut self, context: &Context, now: Now) {
+    pub(crate) fn touch_if_connected(&mut self, context: &Context, now: Now) {
         if !self.link.has_peer_closed() {
             self.touch(context, now);
         }
@@ -405,12 +405,12 @@ impl Conn {
     }
 
     /// Records that the connection began with a PROXY protocol header from `sender`.
-    pub fn set_sender(&mut self, sender: ProxySender) {
+    pub(crate) fn set_sender(&mut self, sender: ProxySender) {
         self.route.set_sender(sender);
     }
 
     /// Records that `ringkeeper proxy` makes this connection, and removes the identities that are the proxy's own.
-    pub fn set_proxy(&mut self, hello: ProxyHello) {
+    pub(crate) fn set_proxy(&mut self, hello: ProxyHello) {
         self.route.set_proxy(hello);
         if !self.route.has_forwarded_subject() {
             // The address and the certificate are the proxy's, and must not become its clients' rights.
@@ -424,7 +424,7 @@ impl Conn {
     }
 
     /// Adds the identities that the connection does not have yet. Returns false if that would exceed the size limit.
-    pub fn add_identities(&mut self, added: Vec<Identity>) -> bool {
+    pub(crate) fn add_identities(&mut self, added: Vec<Identity>) -> bool {
         let outcome = self.credentials.add_identities(added);
         if outcome == AddOutcome::Added {
             self.notifications.withheld.on_authenticated();
@@ -438,7 +438,7 @@ impl Conn {
     }
 
     /// Returns the state of the client's authentication, to advance it.
-    pub fn credentials_mut(&mut self) -> &mut Credentials {
+    pub(crate) fn credentials_mut(&mut self) -> &mut Credentials {
         &mut self.credentials
     }
 
@@ -449,12 +449,12 @@ impl Conn {
     }
 
     /// Returns whether a handshake or a request has decided the extensions.
-    pub fn has_decided_extensions(&self) -> bool {
+    pub(crate) fn has_decided_extensions(&self) -> bool {
         self.extensions.is_some()
     }
 
     /// Decides the extensions, by which all later requests are interpreted.
-    pub fn decide_extensions(&mut self, extensions: Extensions) {
+    pub(crate) fn decide_extensions(&mut self, extensions: Extensions) {
         self.extensions = Some(extensions);
     }
 
@@ -477,19 +477,19 @@ impl Conn {
     }
 
     /// Returns the unanswered requests, to add or answer one.
-    pub fn pipeline_mut(&mut self) -> &mut Pipeline {
+    pub(crate) fn pipeline_mut(&mut self) -> &mut Pipeline {
         &mut self.pipeline
     }
 
     /// Records that the request that was just submitted is a pruning batch. No other request starts until its result.
-    pub fn begin_pruning_batch(&mut self, deletes_left: u32) {
+    pub(crate) fn begin_pruning_batch(&mut self, deletes_left: u32) {
         self.pipeline.make_last_exclusive();
         self.pruning_deletes_left = Some(deletes_left);
     }
 
     /// Ends the outstanding pruning batch, and returns the maximum number of deletes in further batches. Returns
     /// `None` if there is no such batch.
-    pub fn end_pruning_batch(&mut self) -> Option<u32> {
+    pub(crate) fn end_pruning_batch(&mut self) -> Option<u32> {
         self.pruning_deletes_left.take()
     }
 
@@ -499,7 +499,7 @@ impl Conn {
     }
 
     /// Returns the state of restoring the client's watches, to advance it.
-    pub fn restoration_mut(&mut self) -> &mut Restoration {
+    pub(crate) fn restoration_mut(&mut self) -> &mut Restoration {
         &mut self.restoration
     }
 
@@ -509,7 +509,7 @@ impl Conn {
     }
 
     /// Returns the unsent notifications, to add or send some.
-    pub fn notifications_mut(&mut self) -> &mut Notifications {
+    pub(crate) fn notifications_mut(&mut self) -> &mut Notifications {
         &mut self.notifications
     }
 
@@ -529,7 +529,7 @@ impl Conn {
     }
 
     /// Returns the statistics, to count a frame or reset them.
-    pub fn stats_mut(&mut self) -> &mut ConnStats {
+    pub(crate) fn stats_mut(&mut self) -> &mut ConnStats {
         &mut self.stats
     }
 }

@@ -106,7 +106,7 @@ impl Context {
 
     /// Returns whether this is frontend 0. It alone logs and counts the events that every frontend sees, such as an
     /// applied transaction, so that they are reported once.
-    pub fn is_first_frontend(&self) -> bool {
+    pub(crate) fn is_first_frontend(&self) -> bool {
         self.index == 0
     }
 
@@ -125,7 +125,7 @@ impl Context {
     }
 
     /// Returns whether clients are served. They are not without a leader, or on a leader with `leaderServes=no`.
-    pub fn serves_clients(&self) -> bool {
+    pub(crate) fn serves_clients(&self) -> bool {
         match self.mode {
             Mode::Idle => false,
             Mode::Leader => {

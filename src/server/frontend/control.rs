@@ -82,7 +82,7 @@ fn caller_of(conn: &Conn) -> ControlCaller {
 }
 
 /// Logs a change that this server executes for another member's client.
-pub fn log_execution(
+pub(crate) fn log_execution(
     request: &ControlRequest,
     caller: &ControlCaller,
     auditor: &mut Auditor,
@@ -101,7 +101,7 @@ pub fn log_execution(
 }
 
 /// Logs the result of a change, even if the client has disconnected meanwhile.
-pub fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Auditor, settings: &FrontendSettings) {
+pub(crate) fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Auditor, settings: &FrontendSettings) {
     let ControlCall { request, caller, .. } = call;
     let Some((operation, target)) = describe_change(request) else {
         return;

@@ -62,7 +62,7 @@ pub struct Evictor<'a> {
 impl Evictor<'_> {
     /// Closes the connections that are furthest behind the writes, until the others have room to grow.
     #[cold]
-    pub fn evict_lagging(&mut self, conns: &mut ConnTable) {
+    pub(crate) fn evict_lagging(&mut self, conns: &mut ConnTable) {
         for conn in conns.iter_mut() {
             self.budget.update(conn);
         }
@@ -94,7 +94,7 @@ impl Evictor<'_> {
     }
 
     /// While memory is short, closes the connections whose transfer has stalled, the largest first.
-    pub fn evict_stalled(&mut self, conns: &mut ConnTable, now: Now) {
+    pub(crate) fn evict_stalled(&mut self, conns: &mut ConnTable, now: Now) {
         if !self.budget.is_short() {
             *self.shortage = Shortage::default();
             return;
@@ -152,7 +152,7 @@ impl Evictor<'_> {
 
 /// Checks the connections with unsent bytes. Closes those that do not read their last replies, because no session
 /// timeout ends them.
-pub fn close_abandoned(sending: impl Iterator<Item = ConnId>, conns: &mut ConnTable, now: Now) {
+pub(crate) fn close_abandoned(sending: impl Iterator<Item = ConnId>, conns: &mut ConnTable, now: Now) {
     for id in sending {
         if let Some(conn) = conns.get(id)
             && let Some(stalled) = conn.stalled_for(now)

@@ -61,7 +61,7 @@ pub fn grant(client: &mut Responder<'_>, path: &str, warnings: &mut LogThrottle)
 }
 
 /// Closes the connections whose extensions the new leader lacks. Their clients reconnect, and read the flags again.
-pub fn close_unsupported(conns: &mut ConnTable, context: &Context) {
+pub(crate) fn close_unsupported(conns: &mut ConnTable, context: &Context) {
     let offered = offered(context);
     if offered >= context.settings.extensions() {
         return;

@@ -36,7 +36,7 @@ use super::responder::Responder;
 use super::session_limit;
 
 /// ZooKeeper's default trace mask.
-pub const TRACE_MASK_DEFAULT: i64 = 306;
+pub(crate) const TRACE_MASK_DEFAULT: i64 = 306;
 
 /// Length of a command. A mask follows `stmk`.
 const COMMAND_LEN: usize = 4;

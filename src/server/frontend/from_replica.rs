@@ -64,7 +64,7 @@ impl Frontend {
     }
 
     /// Prefetches the nodes that are about to change; see [`Tree::prefetch`](tree::tree::Tree::prefetch).
-    pub fn prefetch_committed(&self, messages: &[ToFrontend]) {
+    pub(crate) fn prefetch_committed(&self, messages: &[ToFrontend]) {
         let committed = messages.iter().flat_map(|message| match message {
             ToFrontend::Committed(batch) => &batch[..],
             _ => &[],

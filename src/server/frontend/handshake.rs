@@ -42,7 +42,7 @@ pub enum HandshakeResult<'a> {
 
 impl HandshakeResult<'_> {
     /// Returns whether the connection now has a session.
-    pub fn is_granted(self) -> bool {
+    pub(crate) fn is_granted(self) -> bool {
         !matches!(self, HandshakeResult::Refused)
     }
 }
@@ -146,7 +146,7 @@ fn submit(
 
 /// Returns a handshake to the replica with the final verdict on its password. The tree has every transaction that was
 /// committed when the handshake arrived.
-pub fn recheck(context: &Context, resume: Resume) {
+pub(crate) fn recheck(context: &Context, resume: Resume) {
     let password = match resume.password {
         PasswordCheck::Undecided(presented) if accepts(context, resume.session, presented) => PasswordCheck::Right,
         PasswordCheck::Undecided(_) => PasswordCheck::Wrong,

@@ -1,8 +1,8 @@
 //! What operators can see of a frontend, and their orders to close connections.
 
-pub mod browse;
+pub(crate) mod browse;
 pub(crate) mod slow;
-pub mod status_query;
+pub(crate) mod status_query;
 pub(crate) mod visibility;
 
 use std::rc::Rc;
@@ -107,7 +107,7 @@ impl Frontend {
     }
 
     /// Completes timed-out queries with the parts that have arrived. Returns false if no query remains.
-    pub fn expire_status_queries(&mut self, now: Now) -> bool {
+    pub(crate) fn expire_status_queries(&mut self, now: Now) -> bool {
         while let Some((requester, query)) = self.intake.status_queries.take_expired(now) {
             self.end_status_query(requester, query, now);
         }

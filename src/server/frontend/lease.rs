@@ -40,7 +40,7 @@ impl LeaseCheck {
 
     /// Returns whether sessions may be answered now.
     #[inline]
-    pub fn may_answer(&mut self) -> bool {
+    pub(crate) fn may_answer(&mut self) -> bool {
         let ends_at = self.shared.lease.ends_at();
         let may_answer = ends_at == MemberLease::UNLIMITED || self.is_read_only || clock::monotonic() < ends_at;
         if may_answer {

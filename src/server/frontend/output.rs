@@ -22,12 +22,12 @@ use crate::mailbox::messages::ConnId;
 
 /// Maximum bytes of unsent notifications for one client. Beyond this it is disconnected, even if the memory budget is
 /// larger. It recovers missed events with setWatches when it reconnects.
-pub const UNSENT_NOTIFICATIONS_MAX_BYTES: usize = 64 << 20;
+pub(crate) const UNSENT_NOTIFICATIONS_MAX_BYTES: usize = 64 << 20;
 /// Maximum bytes of notifications, over all connections, that may still wait for a flush when the next batch of commits
 /// is applied.
-pub const UNFLUSHED_MAX_BYTES: usize = 4 << 20;
+pub(crate) const UNFLUSHED_MAX_BYTES: usize = 4 << 20;
 /// Maximum connections flushed in one turn: about 1 ms of work.
-pub const FLUSH_TURN_MAX: usize = 128;
+pub(crate) const FLUSH_TURN_MAX: usize = 128;
 /// The fewest connections whose replies are sent as a batch. Fewer save too few system calls to pay for its setup.
 const SENT_TOGETHER_MIN: usize = 4;
 
@@ -87,7 +87,7 @@ impl Output {
     }
 
     /// Resets the counts that limit the notifications of one batch of commits.
-    pub fn begin_batch(&mut self) {
+    pub(crate) fn begin_batch(&mut self) {
         self.copied_bytes = 0;
         self.visits = 0;
     }
@@ -98,12 +98,12 @@ impl Output {
     }
 
     /// Counts the watches that a change with many watchers has fired.
-    pub fn count_visits(&mut self, count: u64) {
+    pub(crate) fn count_visits(&mut self, count: u64) {
         self.visits += count;
     }
 
     /// Counts notifications that were copied instead of shared, and returns their total in this batch.
-    pub fn count_copied(&mut self, len: usize) -> usize {
+    pub(crate) fn count_copied(&mut self, len: usize) -> usize {
         self.copied_bytes += len;
         self.copied_bytes
     }
@@ -123,7 +123,7 @@ impl Output {
     /// of a turn, `next` takes the most recently queued connections, so that new replies do not wait for that backlog.
     /// No connection starves: before each batch of commits, `next` takes the oldest connections, and further
     /// notifications do not queue a waiting connection again.
-    pub fn flush_some(
+    pub(crate) fn flush_some(
         &mut self,
         next: impl Fn(&mut VecDeque<ConnId>) -> Option<ConnId>,
         conns: &mut ConnTable,
@@ -153,7 +153,7 @@ impl Output {
 
     /// Flushes the oldest connections until at most [`UNFLUSHED_MAX_BYTES`] of notifications wait. Otherwise a busy
     /// znode with thousands of persistent watchers would produce notifications faster than they are sent.
-    pub fn flush_excess(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
+    pub(crate) fn flush_excess(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
         while self.unflushed_bytes > UNFLUSHED_MAX_BYTES {
             let oldest = self
                 .dirty
@@ -209,7 +209,7 @@ impl Output {
     }
 
     /// Accounts for the bytes that separate tasks and the kernel have sent meanwhile.
-    pub fn account_for_sent(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
+    pub(crate) fn account_for_sent(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
         self.sending.retain(|_, id| {
             let Some(conn) = conns.get(*id) else { return false };
             conn.link().measure_socket();

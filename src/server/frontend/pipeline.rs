@@ -219,7 +219,7 @@ impl Pipeline {
 
     /// Returns whether the connection's next request may start.
     #[inline]
-    pub fn may_start(&self) -> bool {
+    pub(crate) fn may_start(&self) -> bool {
         if self.entries.back().is_some_and(|last| last.wait.is_exclusive()) {
             return false;
         }
@@ -259,7 +259,7 @@ impl Pipeline {
     }
 
     /// Makes the request that was just submitted exclusive, so that no later write can overtake it.
-    pub fn make_last_exclusive(&mut self) {
+    pub(crate) fn make_last_exclusive(&mut self) {
         if let Some(last) = self.entries.back_mut()
             && let Wait::Result { is_exclusive, .. } = &mut last.wait
         {
@@ -268,7 +268,7 @@ impl Pipeline {
     }
 
     /// Keeps the body of the request that was just submitted, because its reply depends on it.
-    pub fn keep_last_body(&mut self, kept: Bytes) {
+    pub(crate) fn keep_last_body(&mut self, kept: Bytes) {
         if let Some(last) = self.entries.back_mut()
             && let Wait::Result { body, .. } = &mut last.wait
         {
@@ -277,7 +277,7 @@ impl Pipeline {
     }
 
     /// Adds a sync, and returns its id.
-    pub fn submit_sync(&mut self, request: RequestContext, body: &Bytes) -> u32 {
+    pub(crate) fn submit_sync(&mut self, request: RequestContext, body: &Bytes) -> u32 {
         let id = self.next_id();
         let wait = Wait::Sync { id, body: body.clone() };
         self.push_entry(request, wait, RequestSize::ordinary(body.len()));
@@ -335,7 +335,7 @@ impl Pipeline {
     }
 
     /// Returns the permit for the handshake, which is a connection's first request.
-    pub fn on_handshake_result(&mut self) -> Option<ReplyPermit> {
+    pub(crate) fn on_handshake_result(&mut self) -> Option<ReplyPermit> {
         let is_handshake = |first: &Entry| first.request.is_handshake() && matches!(first.wait, Wait::Result { .. });
         let (permit, _) = self.pop_if(is_handshake)?;
         Some(permit)
@@ -353,19 +353,19 @@ impl Pipeline {
 
     /// Returns whether no request is queued, or the oldest one waits for the replica's result.
     #[inline]
-    pub fn has_nothing_due(&self) -> bool {
+    pub(crate) fn has_nothing_due(&self) -> bool {
         matches!(self.first_wait(), None | Some(Wait::Result { .. }))
     }
 
     /// Returns whether the oldest request waits for nothing else.
     #[inline]
-    pub fn has_ready_next(&self) -> bool {
+    pub(crate) fn has_ready_next(&self) -> bool {
         !self.is_answering && matches!(self.first_wait(), Some(Wait::Ready(_)))
     }
 
     /// Returns the oldest request, if it is a read that waits for no other request.
     #[inline]
-    pub fn next_read(&self) -> Option<QueuedRead<'_>> {
+    pub(crate) fn next_read(&self) -> Option<QueuedRead<'_>> {
         let first = self.entries.front()?;
         let Wait::Ready(Answer::Read { body, identities, .. }) = &first.wait else {
             return None;
@@ -376,7 +376,7 @@ impl Pipeline {
 
     /// Takes the requests out of the frontend's totals, unless one is a write. Reads that wait for their client or for
     /// memory must not use up the limits for which other clients wait.
-    pub fn park(&mut self) {
+    pub(crate) fn park(&mut self) {
         if self.parked_totals.is_some() || self.backlog.writes > 0 {
             return;
         }
@@ -386,7 +386,7 @@ impl Pipeline {
     }
 
     /// Undoes [`park`](Pipeline::park).
-    pub fn unpark(&mut self) {
+    pub(crate) fn unpark(&mut self) {
         let Some(totals) = self.parked_totals.take() else {
             return;
         };

@@ -3,12 +3,12 @@
 //!
 //! Invariant: a watch is registered in the same turn as its read, so that any later change fires it.
 
-pub mod chunked_reply;
+pub(crate) mod chunked_reply;
 mod list_reply;
 mod list_stream;
-pub mod listing;
+pub(crate) mod listing;
 pub(crate) mod long_reply;
-pub mod multi_read;
+pub(crate) mod multi_read;
 mod names;
 mod page;
 pub(crate) mod shared_lists;

@@ -82,7 +82,7 @@ impl<'a> KeeperWrite<'a> {
     /// A recursive delete is a short request that can expand into thousands of deletes. Backpressure adds this estimate
     /// to the request's length. Otherwise it would admit a burst of such requests, which could occupy the leader for
     /// seconds.
-    pub fn expansion_bytes(&self) -> usize {
+    pub(crate) fn expansion_bytes(&self) -> usize {
         let mut nodes = 0;
         for part in &self.parts {
             if let WriteOp::RemoveRecursive { limit, .. } = part {
@@ -94,7 +94,7 @@ impl<'a> KeeperWrite<'a> {
 
     /// Returns whether the request may be pruned. It must consist of one recursive delete without a limit on the number
     /// of nodes, optionally preceded by one version check.
-    pub fn is_prunable(&self) -> bool {
+    pub(crate) fn is_prunable(&self) -> bool {
         self.as_prunable().is_some()
     }
 
@@ -138,7 +138,7 @@ impl<'a> KeeperWrite<'a> {
     /// Pruning continues if the batch has succeeded. It also continues if a delete has failed with NONODE or NOTEMPTY,
     /// which means that another client has changed the subtree. After any other failure, the caller sends the request
     /// itself, so that the client gets the leader's error for its own request.
-    pub fn may_prune_after(&self, batch: &OpResult<'_>) -> bool {
+    pub(crate) fn may_prune_after(&self, batch: &OpResult<'_>) -> bool {
         let OpResult::Multi(results) = batch else { return false };
         let Some(failed) = results.iter().position(|result| result.header_code() != 0) else {
             return true;
@@ -170,7 +170,7 @@ impl<'a> KeeperWrite<'a> {
 /// The highest bit makes the cxid negative, so that a proxy does not mistake a batch's result for the reply to the
 /// request. The second highest bit distinguishes a batch from a fence (the transaction that is logged when a session
 /// resumes), whose cxid is negative too.
-pub fn pruning_cxid(xid: i32) -> Xid {
+pub(crate) fn pruning_cxid(xid: i32) -> Xid {
     Xid::new(xid | PRUNING_CXID_BITS)
 }
 

@@ -25,7 +25,7 @@ impl Default for RefusalLog {
 
 impl RefusalLog {
     /// Logs a connection that `maxClientCnxns` or `maxCnxns` refuses.
-    pub fn on_connection_limit(&mut self, address: IpAddr, reached: LimitReached) {
+    pub(crate) fn on_connection_limit(&mut self, address: IpAddr, reached: LimitReached) {
         let LimitReached { from_address, total } = reached;
         if self.is_due(address, "connection limit") {
             tracing::warn!(%address, from_address, total, "connection refused: maxClientCnxns or maxCnxns reached");
@@ -33,7 +33,7 @@ impl RefusalLog {
     }
 
     /// Logs a connection that is closed because a frame's length is negative or above the limit.
-    pub fn on_invalid_frame(&mut self, peer: SocketAddr, error: FrameError) {
+    pub(crate) fn on_invalid_frame(&mut self, peer: SocketAddr, error: FrameError) {
         if self.is_due(peer.ip(), "frame length") {
             tracing::warn!(
                 %peer,
@@ -45,7 +45,7 @@ impl RefusalLog {
     }
 
     /// Logs a handshake that is refused because its client has `seen` a zxid beyond the `applied` one.
-    pub fn on_client_ahead(&mut self, peer: SocketAddr, seen: Zxid, applied: Zxid) {
+    pub(crate) fn on_client_ahead(&mut self, peer: SocketAddr, seen: Zxid, applied: Zxid) {
         if self.is_due(peer.ip(), "later state") {
             tracing::warn!(
                 %peer,

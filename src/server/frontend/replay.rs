@@ -10,8 +10,8 @@
 //! ends the connection. No other request is answered during a resume, because the zxid in its reply would imply that
 //! the client has received every event up to that zxid.
 
-pub mod progress;
-pub mod ring;
+pub(crate) mod progress;
+pub(crate) mod ring;
 
 use std::net::IpAddr;
 

@@ -81,7 +81,7 @@ impl HealthCheck {
 }
 
 /// Returns whether the replica's stall puts a session with this timeout at risk.
-pub fn endangers(timeout_ms: i32, context: &Context) -> bool {
+pub(crate) fn endangers(timeout_ms: i32, context: &Context) -> bool {
     let Some(stalled_ms) = context.replica_stalled_ms else {
         return false;
     };

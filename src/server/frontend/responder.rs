@@ -9,8 +9,8 @@
 //! connection is executed before one of its writes is applied, or the connection gets no further reply.
 
 mod long;
-pub mod schedule;
-pub mod stats;
+pub(crate) mod schedule;
+pub(crate) mod stats;
 mod write;
 
 use std::cell::RefMut;
@@ -84,19 +84,19 @@ impl Responder<'_> {
     }
 
     /// Calls [`submit`](Responder::submit) for a request whose body is not kept while it waits.
-    pub fn submit_without_body(&mut self, request: RequestContext) -> ReplyTo {
+    pub(crate) fn submit_without_body(&mut self, request: RequestContext) -> ReplyTo {
         self.submit(request, 0)
     }
 
     /// Rejects a new request after the earlier ones are answered.
-    pub fn refuse_in_order(&mut self, request: RequestContext, code: Code) {
+    pub(crate) fn refuse_in_order(&mut self, request: RequestContext, code: Code) {
         self.conn.pipeline_mut().push(request, Answer::Refusal(code));
         self.answer_ready();
     }
 
     /// Returns the permit for a new read, if it does not have to wait.
     #[inline]
-    pub fn begin_read(&mut self, request: RequestContext) -> Option<ReplyPermit> {
+    pub(crate) fn begin_read(&mut self, request: RequestContext) -> Option<ReplyPermit> {
         if self.conn.reply_wait().is_some() || !self.schedule.has_room(self.budget) {
             return None;
         }
@@ -104,7 +104,7 @@ impl Responder<'_> {
     }
 
     /// Answers the oldest requests until one has to wait.
-    pub fn answer_ready(&mut self) {
+    pub(crate) fn answer_ready(&mut self) {
         while self.conn.pipeline().has_ready_next() {
             if self.conn.pipeline().next_read().is_none() {
                 self.answer_next();
@@ -226,7 +226,7 @@ impl Responder<'_> {
 
     /// Answers one read from the tree. A long one is only begun. A read that has waited passes the identities that it
     /// has `kept`. Any other uses the connection's, which saves it two atomic changes of their reference count.
-    pub fn answer_read(&mut self, permit: ReplyPermit, op: Op, body: &[u8], kept: Option<&Arc<[Identity]>>) {
+    pub(crate) fn answer_read(&mut self, permit: ReplyPermit, op: Op, body: &[u8], kept: Option<&Arc<[Identity]>>) {
         self.stats
             .log_read_if_slow(*permit, body, self.conn.session(), self.context, self.now);
 
@@ -299,7 +299,7 @@ impl Responder<'_> {
     /// One of those requests can be a sync, if a leader failed before it answered that sync. The sync is then treated
     /// as complete. That is safe because the write was ordered after the sync arrived, so the tree already has every
     /// transaction that the sync must see.
-    pub fn answer_before_write(&mut self) {
+    pub(crate) fn answer_before_write(&mut self) {
         loop {
             let pipeline = self.conn.pipeline();
             if let Some(id) = pipeline.first_sync() {
@@ -346,19 +346,19 @@ impl Responder<'_> {
     }
 
     /// Replies with only a header.
-    pub fn reply_code(&mut self, permit: ReplyPermit, zxid: i64, code: i32) {
+    pub(crate) fn reply_code(&mut self, permit: ReplyPermit, zxid: i64, code: i32) {
         let request = self.conn.pipeline_mut().end(permit);
         self.send_header(request, zxid, code);
     }
 
     /// Sends a last reply and ends the connection. Later requests are not read.
-    pub fn reply_last(&mut self, permit: ReplyPermit, zxid: i64, code: Code) {
+    pub(crate) fn reply_last(&mut self, permit: ReplyPermit, zxid: i64, code: Code) {
         self.reply_code(permit, zxid, code.to_i32());
         self.conn.finish();
     }
 
     /// Replies to a handshake, which has no header.
-    pub fn reply_to_handshake(&mut self, permit: ReplyPermit, response: &[u8]) {
+    pub(crate) fn reply_to_handshake(&mut self, permit: ReplyPermit, response: &[u8]) {
         let mut outbox = self.conn.output();
         let mut frame = outbox.frame();
         frame.writer().raw(response);
@@ -368,7 +368,7 @@ impl Responder<'_> {
     }
 
     /// Replies to an auth or SASL packet. As in ZooKeeper, these bypass the pipeline.
-    pub fn reply_to_auth(&mut self, request: RequestContext, code: Code, token: Option<&[u8]>) {
+    pub(crate) fn reply_to_auth(&mut self, request: RequestContext, code: Code, token: Option<&[u8]>) {
         let header = ReplyHeader {
             xid: request.xid,
             zxid: NO_ZXID,
@@ -390,7 +390,7 @@ impl Responder<'_> {
     }
 
     /// Sends the output of a four-letter command, and ends the connection.
-    pub fn reply_with_text(&mut self, text: String) {
+    pub(crate) fn reply_with_text(&mut self, text: String) {
         assert!(
             self.conn.pipeline().is_empty(),
             "a command is its connection's only request"

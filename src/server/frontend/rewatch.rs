@@ -64,7 +64,7 @@ pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[
 }
 
 /// Decodes a proxy's resume request.
-pub fn begin_resume(conn: &mut Conn, request: RequestContext, body: &[u8]) {
+pub(crate) fn begin_resume(conn: &mut Conn, request: RequestContext, body: &[u8]) {
     let replay = conn.restoration_mut().replay_or_begin();
     let watches = decoded::<ResumeRequest<'_>>(body).and_then(|record| {
         replay.add_request(&record)?;

@@ -95,7 +95,7 @@ impl SizeWarnings {
     }
 
     /// Counts and logs a child list of `len` bytes for which [`is_long_list`] is true.
-    pub fn on_long_list(&mut self, path: &str, len: usize, conn: &Conn, metrics: &mut Metrics, now: Millis) {
+    pub(crate) fn on_long_list(&mut self, path: &str, len: usize, conn: &Conn, metrics: &mut Metrics, now: Millis) {
         metrics.count(Counter::LongChildLists, 1);
         let path = shortened(path);
         let session = conn.session();
@@ -149,7 +149,7 @@ impl SizeWarnings {
 /// Returns whether a reply of `len` bytes is more than half of what a client with this server's `jute.maxbuffer`
 /// accepts.
 #[inline]
-pub fn is_long_list(len: usize, context: &Context) -> bool {
+pub(crate) fn is_long_list(len: usize, context: &Context) -> bool {
     len > context.settings.frame_len_max_bytes / 2
 }
 

@@ -282,7 +282,7 @@ pub fn watched<'r>(path: &'r Option<Cow<'_, str>>) -> &'r str {
 }
 
 /// Appends a notification to a connection's output. Returns its length, or `None` if the client may not read the node.
-pub fn send_notification(
+pub(crate) fn send_notification(
     conn: &mut Conn,
     notification: &Notification<'_>,
     zxid: Zxid,
@@ -320,7 +320,7 @@ fn count_unsent(conn: &mut Conn, len: usize) {
 }
 
 /// Appends one notification frame and returns its length.
-pub fn put_event(outbox: &mut ReplyBuffer, zxid: i64, kind: EventKind, path: &str) -> usize {
+pub(crate) fn put_event(outbox: &mut ReplyBuffer, zxid: i64, kind: EventKind, path: &str) -> usize {
     let mut frame = outbox.frame();
     encode_event(&mut frame.writer(), zxid, kind, path);
     frame.finish()

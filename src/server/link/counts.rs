@@ -52,7 +52,7 @@ impl Counts {
     }
 
     /// Numbers the incoming connections from `first`, so that they differ from those of another link.
-    pub fn start_ids_at(&self, first: u64) {
+    pub(crate) fn start_ids_at(&self, first: u64) {
         assert_eq!(self.next_accepted.get(), 0, "no connection has been accepted yet");
         self.next_accepted.set(first);
     }

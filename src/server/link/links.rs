@@ -49,7 +49,7 @@ use super::{LinkError, LinkSettings};
 use crate::mailbox::{Inlet, Outlet};
 
 /// How long queued bytes may take to be sent after the replica closes a connection.
-pub const FINISH_MAX: Duration = Duration::from_secs(1);
+pub(crate) const FINISH_MAX: Duration = Duration::from_secs(1);
 
 /// The number of the heartbeat thread's first incoming connection. The link's executor never counts this far.
 const ELECTION_ACCEPTED_FIRST: u64 = 1 << 62;
@@ -107,7 +107,7 @@ impl Links {
     }
 
     /// Starts the link role with the quorum port, and leaves the election port to the heartbeat thread.
-    pub fn start_quorum_port(mut self, ends: HeartbeatEnds) -> Rc<Links> {
+    pub(crate) fn start_quorum_port(mut self, ends: HeartbeatEnds) -> Rc<Links> {
         self.ports.keep_only(MemberPort::Quorum);
         self.election_relay = Some(ElectionRelay::new(ends.to_thread));
         let links = Rc::new(self);
@@ -152,7 +152,7 @@ impl Links {
     }
 
     /// Whether no connection is left.
-    pub fn has_no_connections(&self) -> bool {
+    pub(crate) fn has_no_connections(&self) -> bool {
         self.counts.established() == 0
     }
 
@@ -186,7 +186,7 @@ impl Links {
     }
 
     /// Handles this turn's messages from a replica on the same executor. A task receives those from another executor.
-    pub fn receive_from_near_replica(self: &Rc<Self>) {
+    pub(crate) fn receive_from_near_replica(self: &Rc<Self>) {
         if self.from_replica.is_near()
             && let Some(messages) = self.from_replica.drain()
         {

@@ -27,7 +27,7 @@ use super::stalls::HeartbeatTiming;
 use crate::mailbox::{Inlet, Outlet, Weigh};
 
 /// The maximum number of bytes per connection in flight to the replica.
-pub const UNREAD_MAX_BYTES: usize = 1 << 20;
+pub(crate) const UNREAD_MAX_BYTES: usize = 1 << 20;
 
 /// Identifies a connection to or from another member. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

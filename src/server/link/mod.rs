@@ -28,7 +28,7 @@ mod counts;
 mod dial;
 mod election_relay;
 mod error;
-pub mod heartbeat;
+pub(crate) mod heartbeat;
 mod heartbeat_slot;
 pub mod links;
 mod listen;
@@ -38,7 +38,7 @@ mod observer_master;
 mod peers;
 mod ports;
 mod socket;
-pub mod stalls;
+pub(crate) mod stalls;
 mod table;
 mod tickets;
 mod tls;
@@ -53,7 +53,7 @@ pub use tls::LinkTls;
 
 /// The maximum number of incoming connections per port. This allows about ten per member in the largest ensembles, and
 /// leaves enough file descriptors for clients.
-pub const ACCEPTED_MAX: usize = 1024;
+pub(crate) const ACCEPTED_MAX: usize = 1024;
 
 /// The configuration of the link role.
 #[derive(Clone, Debug)]

@@ -52,7 +52,7 @@ pub struct Stall {
 
 impl Stall {
     /// Whether the budget allows a heartbeat at `now`.
-    pub fn has_budget(&self, now: Millis, timing: &HeartbeatTiming) -> bool {
+    pub(crate) fn has_budget(&self, now: Millis, timing: &HeartbeatTiming) -> bool {
         self.used_ms + now.ms_since(self.began_at) < timing.until_ms
     }
 }

@@ -15,7 +15,7 @@ use storage::Disk;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Serves requests for ranges of the log, one at a time.
-pub async fn serve_log_ranges<D: Disk>(
+pub(crate) async fn serve_log_ranges<D: Disk>(
     store: Rc<MemberStore<D>>,
     channel: RequestChannel<LogRange, Option<Vec<(Zxid, Bytes)>>>,
 ) where

@@ -26,7 +26,7 @@ struct Candidate {
 }
 
 /// Serves requests for a starting state, one at a time.
-pub async fn serve_starts<D: Disk>(
+pub(crate) async fn serve_starts<D: Disk>(
     disk: D,
     store: Rc<MemberStore<D>>,
     channel: RequestChannel<StartQuery, Result<BackupStart, String>>,

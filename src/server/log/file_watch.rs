@@ -75,7 +75,7 @@ pub(super) async fn count_lost_histories<D: Disk>(store: &MemberStore<D>, shared
 ///
 /// # Errors
 /// Needed files are missing.
-pub async fn check_before_exit<D: Disk>(
+pub(crate) async fn check_before_exit<D: Disk>(
     store: &MemberStore<D>,
     shared: &Shared,
     timeout: Duration,

@@ -92,7 +92,7 @@ impl Pacer {
     }
 
     /// Returns when a write that has `started` should be sent again, or `None` if no copy may be sent.
-    pub fn next_resend(&self, started: Instant) -> Option<Instant> {
+    pub(crate) fn next_resend(&self, started: Instant) -> Option<Instant> {
         self.resends.earliest(started + self.time.late()?)
     }
 
@@ -102,7 +102,7 @@ impl Pacer {
     }
 
     /// Records the start of a copy. It takes the next write's turn, because it is an operation too.
-    pub fn on_resend(&mut self, now: Instant) {
+    pub(crate) fn on_resend(&mut self, now: Instant) {
         let turn = self.last_start.map_or(now, |last| now.max(last + SPACING_MIN));
         self.last_start = Some(turn);
         self.resends.on_sent(now);

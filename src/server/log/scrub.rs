@@ -11,7 +11,7 @@
 //!
 //! A damaged segment is not removed. Its intact records may still serve a learner or a backup until it is purged.
 
-pub mod retention;
+pub(crate) mod retention;
 
 use std::cell::{Cell, RefCell};
 use std::io;

@@ -98,7 +98,7 @@ impl Committed {
 
     /// Returns the units of work for applying the transaction, without its notifications.
     #[inline]
-    pub fn work_units(&self) -> u64 {
+    pub(crate) fn work_units(&self) -> u64 {
         work_units(&self.txn.op)
     }
 }

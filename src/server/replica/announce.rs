@@ -47,7 +47,7 @@ struct TimingRun {
 
 impl Announcer {
     /// Records the result of a sync.
-    pub fn on_log(&mut self, report: &FromLog, metrics: &mut Metrics, now: Now) {
+    pub(crate) fn on_log(&mut self, report: &FromLog, metrics: &mut Metrics, now: Now) {
         match *report {
             FromLog::Durable {
                 upto,
@@ -77,7 +77,7 @@ impl Announcer {
     }
 
     /// Announces one slice of the committed transactions, and completes the requests that wait for them.
-    pub fn announce_slice(&mut self, requests: &mut Requests<'_>) {
+    pub(crate) fn announce_slice(&mut self, requests: &mut Requests<'_>) {
         // Prefetch the znodes that these transactions change, because they are applied to this tree in the same turn.
         let due = requests.db.committed_txns().take(ANNOUNCE_TURN_MAX);
         let due = due.map(|next| (&next.txn, &next.hashes));

@@ -1,7 +1,7 @@
 //! What survives an election: the sessions of this server's clients, and their unanswered requests.
 
-pub mod forwarded;
-pub mod syncs;
+pub(crate) mod forwarded;
+pub(crate) mod syncs;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -56,7 +56,7 @@ impl Clients {
     }
 
     /// Gives the clients of a deposed leader the state of a learner's, which has forwarded their unanswered requests.
-    pub fn on_deposed(&mut self, mut sequencer: Sequencer, db: &mut Database, now: Millis) {
+    pub(crate) fn on_deposed(&mut self, mut sequencer: Sequencer, db: &mut Database, now: Millis) {
         db.forget_requests();
         for (session, op) in sequencer.take_unanswered(db.announced()) {
             Probe::DeposedLeaderKeepsRequest.reach();
@@ -76,7 +76,7 @@ impl Clients {
 
     /// Closes the connections whose requests would be repeated to the same leader for a second time. One of them may be
     /// why the leader closes the link, for example because it exceeds the leader's `jute.maxbuffer`.
-    pub fn abandon_repeated(&mut self) {
+    pub(crate) fn abandon_repeated(&mut self) {
         for session in self.forwarded.mark_repeated() {
             tracing::info!(%session, "closing a connection: the link to the leader was lost twice during its request");
             self.abandon(session);
@@ -84,7 +84,7 @@ impl Clients {
     }
 
     /// Closes the connections that wait for a forwarded request. The syncs stay, to be matched with their replies.
-    pub fn disconnect_waiting(&mut self) {
+    pub(crate) fn disconnect_waiting(&mut self) {
         for session in self.forwarded.sessions() {
             self.abandon(session);
         }
@@ -95,7 +95,7 @@ impl Clients {
 
     /// Closes the connection of a write, a close or a sync instead of forwarding it. No later request of that connection
     /// takes effect.
-    pub fn turn_away(&mut self, message: &ToReplica) {
+    pub(crate) fn turn_away(&mut self, message: &ToReplica) {
         match *message {
             ToReplica::Write(Write { reply_to, session, .. })
             | ToReplica::Close { reply_to, session, .. }
@@ -111,7 +111,7 @@ impl Clients {
     }
 
     /// Closes all connections and discards their requests.
-    pub fn disconnect_all(&mut self) {
+    pub(crate) fn disconnect_all(&mut self) {
         self.forwarded = Forwarded::default();
         self.syncs = Syncs::default();
         self.held = VecDeque::new();

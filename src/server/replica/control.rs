@@ -142,7 +142,7 @@ impl Controls {
 
     /// Handles the postponed requests whose transactions have been applied. After the term it handles all of them,
     /// because the next leader may discard those transactions.
-    pub fn resume_postponed(&mut self, requests: &mut Requests<'_>) {
+    pub(crate) fn resume_postponed(&mut self, requests: &mut Requests<'_>) {
         let due = if requests.state.leads() {
             requests.db.tree().borrow().last_zxid()
         } else {
@@ -155,7 +155,7 @@ impl Controls {
 
     /// Answers the transfers of leadership that need not wait any longer, and starts the first that is accepted.
     /// `confirm` fails with a voter that has not confirmed yet that it reaches a successor.
-    pub fn advance_transfers(
+    pub(crate) fn advance_transfers(
         &mut self,
         requests: &mut Requests<'_>,
         mut confirm: impl FnMut(&mut Member, Sid) -> Result<(), Sid>,
@@ -314,7 +314,7 @@ fn closer_of(requests: &Requests<'_>, member: &Member, session: SessionId) -> Re
 }
 
 /// Returns a member's id in control requests.
-pub fn wire_id(sid: Sid) -> i64 {
+pub(crate) fn wire_id(sid: Sid) -> i64 {
     sid.to_u64().cast_signed()
 }
 

@@ -27,7 +27,7 @@ use crate::mailbox::messages::{Committed, ToLog};
 
 /// The capacity to which the empty queue of outstanding transactions shrinks, for example after catching up. It is a
 /// few times the default `globalOutstandingLimit`.
-pub const OUTSTANDING_KEPT_MAX: usize = 4096;
+pub(crate) const OUTSTANDING_KEPT_MAX: usize = 4096;
 
 /// The replica's data. The fields that come from [`ReplicaParts`] are described there.
 pub struct Database {
@@ -153,7 +153,7 @@ impl Database {
     }
 
     /// Returns the total size of the entries given to the log since startup.
-    pub fn logged_bytes(&self) -> u64 {
+    pub(crate) fn logged_bytes(&self) -> u64 {
         self.log_backlog.logged_bytes()
     }
 
@@ -170,12 +170,12 @@ impl Database {
     }
 
     /// Whether shutdown has not begun.
-    pub fn is_accepting(&self) -> bool {
+    pub(crate) fn is_accepting(&self) -> bool {
         self.is_accepting
     }
 
     /// Refuses all further writes, because the server is stopping.
-    pub fn stop_accepting(&mut self) {
+    pub(crate) fn stop_accepting(&mut self) {
         self.is_accepting = false;
     }
 
@@ -206,7 +206,7 @@ impl Database {
     }
 
     /// Whether the mailbox to the log may take no more entries.
-    pub fn is_mailbox_full(&self) -> bool {
+    pub(crate) fn is_mailbox_full(&self) -> bool {
         self.log.is_full() && !self.may_lag()
     }
 
@@ -225,7 +225,7 @@ impl Database {
     /// Whether the unsynced entries take more than half of the disk space left for the log. A learner then stops
     /// reading proposals. A snapshot can free space only once the log has every transaction that is in the tree, so the
     /// backlog must remain small enough to fit on the disk.
-    pub fn is_log_backlog_too_large(&self) -> bool {
+    pub(crate) fn is_log_backlog_too_large(&self) -> bool {
         if !self.log_backlog.is_behind() {
             return false;
         }
@@ -235,7 +235,7 @@ impl Database {
     }
 
     /// Makes a leader's first transaction follow `start`.
-    pub fn begin_epoch(&mut self, start: Zxid) {
+    pub(crate) fn begin_epoch(&mut self, start: Zxid) {
         assert!(self.outstanding.is_empty(), "a leader begins with everything applied");
         self.prepared = start;
     }
@@ -249,7 +249,7 @@ impl Database {
     }
 
     /// Makes the outstanding transactions answer no request, until they are matched like a learner's.
-    pub fn forget_requests(&mut self) {
+    pub(crate) fn forget_requests(&mut self) {
         for waiting in &mut self.outstanding {
             waiting.reply_to = None;
         }
@@ -268,7 +268,7 @@ impl Database {
     }
 
     /// Commits what a standalone server has on disk.
-    pub fn commit_durable(&mut self, upto: Zxid) {
+    pub(crate) fn commit_durable(&mut self, upto: Zxid) {
         assert!(
             upto <= self.prepared,
             "the disk confirmed {upto}, but only {} was prepared",
@@ -291,12 +291,12 @@ impl Database {
     }
 
     /// Iterates over the transactions that are committed but not yet announced.
-    pub fn committed_txns(&self) -> impl Iterator<Item = &Committed> + Clone {
+    pub(crate) fn committed_txns(&self) -> impl Iterator<Item = &Committed> + Clone {
         self.outstanding.range(..self.committed_len())
     }
 
     /// Returns the zxid of the last transaction that is committed but not yet announced.
-    pub fn last_committed_outstanding(&self) -> Option<Zxid> {
+    pub(crate) fn last_committed_outstanding(&self) -> Option<Zxid> {
         let last = self.committed_len().checked_sub(1)?;
         Some(self.outstanding[last].txn.zxid)
     }
@@ -311,7 +311,7 @@ impl Database {
     /// # Panics
     /// Unless [`has_committed`](Database::has_committed) returns true.
     #[inline]
-    pub fn pop_committed(&mut self) -> Committed {
+    pub(crate) fn pop_committed(&mut self) -> Committed {
         let zxid = self.outstanding[0].txn.zxid;
         assert!(zxid <= self.committed, "only committed transactions are announced");
         assert!(zxid > self.announced, "transactions are announced in order, once");
@@ -320,7 +320,7 @@ impl Database {
     }
 
     /// Releases the memory of a long queue of outstanding transactions, once it is empty.
-    pub fn shrink_if_empty(&mut self) {
+    pub(crate) fn shrink_if_empty(&mut self) {
         if self.outstanding.is_empty() {
             self.outstanding.shrink_to(OUTSTANDING_KEPT_MAX);
         }
@@ -347,7 +347,7 @@ impl Database {
 
     /// Stops announcing transactions after `last`, and tells the log to remove the later entries. Returns true if the
     /// tree already contains some of those entries, in which case the log role also loads an earlier tree from disk.
-    pub fn begin_truncation(&mut self, last: Zxid) -> bool {
+    pub(crate) fn begin_truncation(&mut self, last: Zxid) -> bool {
         if last < self.committed {
             self.committed = last.max(self.announced);
         }
@@ -375,7 +375,7 @@ impl Database {
     }
 
     /// Frees the tree, unless a frontend shares it, because another one is about to be built.
-    pub fn discard_tree(&mut self) {
+    pub(crate) fn discard_tree(&mut self) {
         self.is_tree_discarded = true;
         self.outstanding.clear();
         if self.effects.is_some() {
@@ -389,7 +389,7 @@ impl Database {
     }
 
     /// Resumes snapshots, in `dir` if a new generation was adopted, unless there is no tree to write.
-    pub fn allow_snapshots(&self, dir: Option<PathBuf>) {
+    pub(crate) fn allow_snapshots(&self, dir: Option<PathBuf>) {
         assert!(
             dir.is_none() || !self.is_tree_discarded,
             "a state is adopted after its tree has been received"
@@ -400,7 +400,7 @@ impl Database {
     }
 
     /// Continues from another state, which is durable.
-    pub fn replace_tree(&mut self, tree: Tree) {
+    pub(crate) fn replace_tree(&mut self, tree: Tree) {
         let zxid = tree.last_zxid();
         self.is_tree_discarded = false;
         self.outstanding.clear();
@@ -413,19 +413,19 @@ impl Database {
     }
 
     /// Posts a command that replaces the state on disk. Any snapshot being written is abandoned first.
-    pub fn replace_on_disk(&mut self, command: ToLog) {
+    pub(crate) fn replace_on_disk(&mut self, command: ToLog) {
         self.snapshots.abandon();
         self.post_after_snapshot(command);
     }
 
     /// Posts a command after the deferred ones. It is deferred too while a snapshot is being written.
-    pub fn post_after_snapshot(&mut self, command: ToLog) {
+    pub(crate) fn post_after_snapshot(&mut self, command: ToLog) {
         self.deferred.push_back(command);
         self.post_deferred();
     }
 
     /// Posts the deferred commands, unless a snapshot is still being written.
-    pub fn post_deferred(&mut self) {
+    pub(crate) fn post_deferred(&mut self) {
         if !self.snapshots.is_writing() {
             for command in self.deferred.drain(..) {
                 self.log.post(command);
@@ -434,7 +434,7 @@ impl Database {
     }
 
     /// Whether the log keeps up with the pieces of a leader's snapshot.
-    pub fn accepts_snapshot_bytes(&self) -> bool {
+    pub(crate) fn accepts_snapshot_bytes(&self) -> bool {
         self.deferred.is_empty() && !self.log.is_full()
     }
 

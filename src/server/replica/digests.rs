@@ -163,14 +163,14 @@ impl FrontendDigests {
     }
 
     /// Forgets all reports. Call it once for each message that makes the frontends discard or replace their trees.
-    pub fn on_trees_replaced(&mut self) {
+    pub(crate) fn on_trees_replaced(&mut self) {
         self.differences.clear();
         self.tree_replacements += 1;
     }
 
     /// Returns how this member's trees compare with the leader's: the replica's `tree` if it differs, and otherwise
     /// those of the frontends.
-    pub fn own_check(&self, tree: &Tree) -> DigestCheck {
+    pub(crate) fn own_check(&self, tree: &Tree) -> DigestCheck {
         let mut check = tree.digest_check();
         if check.difference == 0 {
             check.difference = self.differences.values().copied().fold(0, u64::wrapping_add);

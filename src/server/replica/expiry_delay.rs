@@ -19,7 +19,7 @@ const GAP_MAX_MS: i64 = INTERVAL_MS + 50;
 const CATCH_UP_MAX_MS: i64 = 500;
 
 /// How long expiry waits for a source that has stopped while another one runs.
-pub const SOURCE_LAG_MAX_MS: i64 = 30_000;
+pub(crate) const SOURCE_LAG_MAX_MS: i64 = 30_000;
 
 /// When each source last reported. A source counts from its first report on.
 #[derive(Default)]
@@ -32,7 +32,7 @@ pub struct ExpiryDelay {
 
 impl ExpiryDelay {
     /// Records that a frontend's report has arrived.
-    pub fn on_frontend_running(&mut self, frontend: u16, now: Millis) {
+    pub(crate) fn on_frontend_running(&mut self, frontend: u16, now: Millis) {
         let index = usize::from(frontend);
         if self.frontends.len() <= index {
             self.frontends.resize(index + 1, None);
@@ -41,13 +41,13 @@ impl ExpiryDelay {
     }
 
     /// Records when the link role was last known to run.
-    pub fn on_link_running(&mut self, at: Millis) {
+    pub(crate) fn on_link_running(&mut self, at: Millis) {
         self.link = Some(at);
     }
 
     /// Returns the stall that has ended since the last call, if any. A source that is more than `lag_max_ms` behind
     /// another one is no longer waited for.
-    pub fn take_stall(&mut self, lag_max_ms: i64, now: Millis) -> Option<Stall> {
+    pub(crate) fn take_stall(&mut self, lag_max_ms: i64, now: Millis) -> Option<Stall> {
         let reports = self.frontends.iter().chain([&self.link]).flatten().copied();
         let newest = reports.clone().max()?;
         let oldest = reports.filter(|at| newest.ms_since(*at) <= lag_max_ms).min()?;

@@ -32,7 +32,7 @@ impl Frontends {
     ///
     /// # Panics
     /// If gathered transactions have not been posted, because a message could then overtake them.
-    pub fn outlets(&self) -> impl Iterator<Item = &Outlet<ToFrontend>> {
+    pub(crate) fn outlets(&self) -> impl Iterator<Item = &Outlet<ToFrontend>> {
         assert!(
             self.gathered.borrow().is_empty(),
             "announced transactions are posted first"
@@ -47,7 +47,7 @@ impl Frontends {
     }
 
     /// Posts the gathered transactions to every frontend.
-    pub fn post_gathered(&self) {
+    pub(crate) fn post_gathered(&self) {
         let gathered = &mut *self.gathered.borrow_mut();
         if !gathered.is_empty() {
             let batch: Arc<[Committed]> = gathered.drain(..).collect();
@@ -64,7 +64,7 @@ impl Frontends {
     }
 
     /// Posts a message to every frontend. `message` is called once for each.
-    pub fn post_to_all(&self, message: impl Fn() -> ToFrontend) {
+    pub(crate) fn post_to_all(&self, message: impl Fn() -> ToFrontend) {
         monitor::notify(|monitor| monitor.on_broadcast(&message()));
         for outlet in self.outlets() {
             outlet.post(message());
@@ -78,7 +78,7 @@ impl Frontends {
     }
 
     /// Gives up a request without a reply. Its connection closes after the earlier replies.
-    pub fn drop_request(&self, reply_to: ReplyTo) {
+    pub(crate) fn drop_request(&self, reply_to: ReplyTo) {
         let ReplyTo { origin, request_id } = reply_to;
         self.post(origin.frontend, ToFrontend::Dropped(origin.conn, request_id));
     }
@@ -89,13 +89,13 @@ impl Frontends {
     }
 
     /// Closes a connection that no longer owns its session, and drops its request `reply_to` without a reply.
-    pub fn reject_former_owner(&self, reply_to: ReplyTo) {
+    pub(crate) fn reject_former_owner(&self, reply_to: ReplyTo) {
         self.disconnect(reply_to.origin);
         self.drop_request(reply_to);
     }
 
     /// Gives every frontend a new tree, and returns the replica's copy.
-    pub fn distribute(&self, tree: Tree) -> Tree {
+    pub(crate) fn distribute(&self, tree: Tree) -> Tree {
         monitor::notify(|monitor| monitor.on_tree_replaced(&tree));
         let tree = Arc::new(tree);
         for outlet in self.outlets() {

@@ -83,7 +83,7 @@ impl Sequencer {
     }
 
     /// Gives these sessions other timeouts, in ms. Ignores those that are not open.
-    pub fn renew_all(&mut self, timeouts: Vec<(SessionId, i32)>, now: Millis) {
+    pub(crate) fn renew_all(&mut self, timeouts: Vec<(SessionId, i32)>, now: Millis) {
         for (session, timeout_ms) in timeouts {
             self.tracker.renew(session, timeout_ms, now);
         }
@@ -101,7 +101,7 @@ impl Sequencer {
 
     /// Whether a write is partly prepared, so that all others must wait.
     #[inline]
-    pub fn is_preparing(&self) -> bool {
+    pub(crate) fn is_preparing(&self) -> bool {
         self.unfinished.is_some()
     }
 
@@ -117,7 +117,7 @@ impl Sequencer {
     }
 
     /// Takes the requests of this leader's own clients whose transactions follow `announced`, oldest first.
-    pub fn take_unanswered(&mut self, announced: Zxid) -> impl Iterator<Item = (SessionId, ForwardedOp)> {
+    pub(crate) fn take_unanswered(&mut self, announced: Zxid) -> impl Iterator<Item = (SessionId, ForwardedOp)> {
         self.unanswered.take_after(announced)
     }
 
@@ -140,7 +140,7 @@ pub struct RequestSource<'a> {
 
 impl RequestSource<'_> {
     /// Returns the source of a request that the server itself issues for `session`.
-    pub fn by_server(session: SessionId) -> RequestSource<'static> {
+    pub(crate) fn by_server(session: SessionId) -> RequestSource<'static> {
         RequestSource {
             reply_to: None,
             session,
@@ -192,7 +192,7 @@ impl Leading<'_> {
     }
 
     /// Creates the session of a local client. `reply_to` is the handshake to answer, unless the session was local.
-    pub fn create_own_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
+    pub(crate) fn create_own_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
         let source = RequestSource {
             reply_to,
             ..RequestSource::by_server(session)
@@ -345,7 +345,7 @@ impl Leading<'_> {
     /// During shutdown no error is sent. The client would treat an error as final, but after a closed connection it
     /// tries the next server.
     #[inline]
-    pub fn reject_if_unavailable(&self, reply_to: ReplyTo) -> bool {
+    pub(crate) fn reject_if_unavailable(&self, reply_to: ReplyTo) -> bool {
         let is_rejected = self.db.room().rejects_writes();
         if is_rejected && self.db.is_accepting() {
             Probe::FullDiskRejectsWrite.reach();
@@ -532,7 +532,7 @@ impl Leading<'_> {
 /// Decodes a client's write and passes it to `act`. For a reconfig, `act` also receives the wire record, from
 /// which only a leader can compute the new configuration.
 #[inline]
-pub fn with_decoded<R>(
+pub(crate) fn with_decoded<R>(
     op: OpCode,
     body: &[u8],
     act: impl FnOnce(&Request<'_>, Option<&ReconfigRequest<'_>>) -> R,

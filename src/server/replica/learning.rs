@@ -129,7 +129,7 @@ impl Learning<'_> {
 }
 
 /// Returns a sync of the path "/" that belongs to no session. Leaders of both kinds answer it.
-pub fn root_sync() -> PeerPacket {
+pub(crate) fn root_sync() -> PeerPacket {
     PeerPacket::Request(ForwardedRequest {
         session: SessionId::NONE,
         cxid: Xid::new(0),

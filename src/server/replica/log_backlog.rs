@@ -34,12 +34,12 @@ impl LogBacklog {
     }
 
     /// Returns the total size of the entries.
-    pub fn logged_bytes(&self) -> u64 {
+    pub(crate) fn logged_bytes(&self) -> u64 {
         self.logged_bytes
     }
 
     /// Returns the size of the entries that are not synced yet.
-    pub fn unsynced_bytes(&self) -> u64 {
+    pub(crate) fn unsynced_bytes(&self) -> u64 {
         self.logged_bytes - self.synced_bytes
     }
 

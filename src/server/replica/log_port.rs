@@ -134,7 +134,7 @@ impl LogPort {
 
     /// Appends an entry that a learner has received. It is posted instead if it would overtake a message, or if it has
     /// to wait for space.
-    pub fn append_received(&self, zxid: Zxid, bytes: Bytes) {
+    pub(crate) fn append_received(&self, zxid: Zxid, bytes: Bytes) {
         if let Route::Member { log, has_appended } = &self.route
             && self.to_log.is_receiver_idle()
             && log.try_append(zxid, &bytes)

@@ -128,7 +128,7 @@ impl Looking {
     }
 
     /// Whether any client may be connected.
-    pub fn has_clients(&self) -> bool {
+    pub(crate) fn has_clients(&self) -> bool {
         self.is_paused || self.suspension.is_some() || self.is_read_only
     }
 
@@ -138,7 +138,7 @@ impl Looking {
     }
 
     /// Returns the conditions of the next term if it can begin, now that the tree has the transactions up to `applied`.
-    pub fn term_to_begin(&self, applied: Zxid) -> Option<Joined> {
+    pub(crate) fn term_to_begin(&self, applied: Zxid) -> Option<Joined> {
         let joined = self.joined?;
         let is_past_barrier = match joined.barrier {
             Some(Barrier::Sent) => false,
@@ -160,7 +160,7 @@ impl Looking {
     }
 
     /// Returns the suspension, if clients wait for the next leader.
-    pub fn suspension(&mut self) -> Option<&mut Suspension> {
+    pub(crate) fn suspension(&mut self) -> Option<&mut Suspension> {
         self.suspension.as_mut()
     }
 
@@ -172,7 +172,7 @@ impl Looking {
     /// Whether `txn`, which matches no forwarded request, shows that its session has written through another member
     /// since the leader was lost. This detects that a client has moved even if the new leader runs ZooKeeper, which
     /// logs no fence.
-    pub fn shows_move(&self, txn: &Txn) -> bool {
+    pub(crate) fn shows_move(&self, txn: &Txn) -> bool {
         let Some(suspension) = &self.suspension else {
             return false;
         };
@@ -182,13 +182,13 @@ impl Looking {
 
     /// Whether read-only mode should start, because the election has lasted `after_ms`. The first call during an
     /// election records `now` as its start.
-    pub fn is_read_only_due(&mut self, after_ms: i64, now: Millis) -> bool {
+    pub(crate) fn is_read_only_due(&mut self, after_ms: i64, now: Millis) -> bool {
         let electing_since = *self.electing_since.get_or_insert(now);
         !self.is_read_only && now >= electing_since.plus(after_ms)
     }
 
     /// Returns the requests that arrived during a suspension, or `None` if there is no suspension.
-    pub fn take_suspended(&mut self) -> Option<Vec<ToReplica>> {
+    pub(crate) fn take_suspended(&mut self) -> Option<Vec<ToReplica>> {
         assert!(!self.is_read_only, "read-only mode ends with the election");
         self.suspension.take().map(|suspension| suspension.requests)
     }
@@ -352,7 +352,7 @@ impl Waiting<'_> {
     }
 
     /// Starts read-only mode, and closes the connections of any waiting clients.
-    pub fn start_read_only(&mut self) {
+    pub(crate) fn start_read_only(&mut self) {
         Probe::ReadOnlyModeStarts.reach();
         self.abandon("read-only mode is starting");
         self.looking.is_read_only = true;
@@ -360,7 +360,7 @@ impl Waiting<'_> {
     }
 
     /// Ends read-only mode because the state may be replaced: a leader was elected, or the tree is corrupt.
-    pub fn end_read_only(&mut self) {
+    pub(crate) fn end_read_only(&mut self) {
         self.looking.electing_since = None;
         if self.looking.is_read_only {
             self.looking.is_read_only = false;
@@ -380,7 +380,7 @@ impl Waiting<'_> {
     }
 
     /// Closes all client connections and discards their requests.
-    pub fn drop_clients(&mut self) {
+    pub(crate) fn drop_clients(&mut self) {
         self.looking.is_paused = false;
         if let Some(suspension) = self.looking.suspension.take() {
             self.db.commit(suspension.withheld);

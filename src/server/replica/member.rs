@@ -346,7 +346,7 @@ impl Member {
     }
 
     /// Whether this member follows a leader under which its clients can continue after a lost link.
-    pub fn leader_continues_sessions(&self) -> bool {
+    pub(crate) fn leader_continues_sessions(&self) -> bool {
         self.leader_link()
             .is_some_and(|link| self.connections.supports(link, Capabilities::CONTINUES_SESSIONS))
     }
@@ -378,7 +378,7 @@ impl Member {
     }
 
     /// Identifies the learner on `link`, if it has introduced itself to this leader.
-    pub fn learner_link(&self, link: LinkId) -> Option<LearnerLink> {
+    pub(crate) fn learner_link(&self, link: LinkId) -> Option<LearnerLink> {
         let sid = self.learner(link)?.sid;
         Some(LearnerLink { sid, link })
     }

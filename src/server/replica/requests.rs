@@ -58,7 +58,7 @@ impl Requests<'_> {
 
     /// Runs `act` if this server orders writes.
     #[inline]
-    pub fn if_leading(&mut self, act: impl FnOnce(&mut Leading<'_>)) {
+    pub(crate) fn if_leading(&mut self, act: impl FnOnce(&mut Leading<'_>)) {
         if let Some(mut leading) = self.leading() {
             act(&mut leading);
         }
@@ -91,7 +91,7 @@ impl Requests<'_> {
     }
 
     /// Resumes one slice of the held requests.
-    pub fn handle_held(&mut self) {
+    pub(crate) fn handle_held(&mut self) {
         let slice = Slice::begin();
         while !self.state.must_hold(self.db)
             && !slice.is_used_up()
@@ -157,7 +157,7 @@ impl Requests<'_> {
     }
 
     /// Called when a quorum has confirmed this leader in `round`.
-    pub fn on_confirmed(&mut self, round: u64) {
+    pub(crate) fn on_confirmed(&mut self, round: u64) {
         while let Some(sync) = self.clients.syncs.unconfirmed.pop_front_if(|sync| sync.round <= round) {
             match sync.waiter {
                 // A refusal needs only the confirmation of the leader. It does not wait for earlier proposals to
@@ -180,7 +180,7 @@ impl Requests<'_> {
 
     /// Handles the leader's reply to the oldest forwarded sync, which completes once `upto` is announced. That
     /// transaction has been received, but may not be committed yet. Between two terms, the sync is the barrier.
-    pub fn on_synced_after(&mut self, upto: Zxid) {
+    pub(crate) fn on_synced_after(&mut self, upto: Zxid) {
         if let ReplicaState::Looking(looking) = self.state {
             // At the start of an epoch, `upto` is not the zxid of a transaction.
             let awaited = self.db.outstanding().iter().rfind(|next| next.txn.zxid <= upto);
@@ -193,7 +193,7 @@ impl Requests<'_> {
 
     /// Finds the request that a committed transaction answers, and applies its effect on sessions.
     #[inline]
-    pub fn before_announcing(&mut self, committed: &mut Committed) {
+    pub(crate) fn before_announcing(&mut self, committed: &mut Committed) {
         if self.member.is_some() {
             self.match_forwarded(committed);
         }
@@ -212,7 +212,7 @@ impl Requests<'_> {
 
     /// Completes the syncs and the handshakes that waited for the last announced transaction.
     #[inline]
-    pub fn after_announcing(&mut self) {
+    pub(crate) fn after_announcing(&mut self) {
         let announced = self.db.announced();
         while let Some(sync) = self.clients.syncs.applying.pop_front_if(|sync| sync.upto <= announced) {
             self.complete_sync(sync.waiter);

@@ -3,9 +3,9 @@
 //! Invariant: a session has at most one owner. A local connection that loses its session to another is closed, and a
 //! handshake is completed only while its connection is the owner. Only a leader knows owners on other members.
 
-pub mod local;
-pub mod pending;
-pub mod reports;
+pub(crate) mod local;
+pub(crate) mod pending;
+pub(crate) mod reports;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -139,7 +139,7 @@ impl Sessions {
     }
 
     /// Completes a handshake once the transaction with `zxid`, if any, has been announced.
-    pub fn grant_after(&mut self, zxid: Option<Zxid>, session: SessionId, origin: ClientConn) {
+    pub(crate) fn grant_after(&mut self, zxid: Option<Zxid>, session: SessionId, origin: ClientConn) {
         let Some(zxid) = zxid else {
             return self.grant(session, origin);
         };
@@ -183,14 +183,14 @@ impl Sessions {
     }
 
     /// Like [`release`](Sessions::release), on a leader. No learner can claim the session afterwards.
-    pub fn vacate(&mut self, session: SessionId, origin: ClientConn) {
+    pub(crate) fn vacate(&mut self, session: SessionId, origin: ClientConn) {
         if self.is_owner(session, origin) {
             self.owners.insert(session, Owner::Vacant);
         }
     }
 
     /// Closes the connections whose handshakes wait for a transaction, because that may never commit.
-    pub fn evict_handshakes(&mut self) {
+    pub(crate) fn evict_handshakes(&mut self) {
         for DelayedHandshake { session, origin, .. } in std::mem::take(&mut self.handshakes) {
             self.release(session, origin);
             self.frontends.disconnect(origin);
@@ -198,7 +198,7 @@ impl Sessions {
     }
 
     /// Forgets all owners, because all connections are being closed.
-    pub fn release_all(&mut self) {
+    pub(crate) fn release_all(&mut self) {
         self.owners = HashMap::default();
         self.handshakes = VecDeque::new();
         self.reports = Reports::default();
@@ -220,7 +220,7 @@ impl Sessions {
 
     /// Called when this member's term as the leader ends. Keeps only the owners that are local connections. This member
     /// is about to become a learner, so it also starts to report the activity of their sessions.
-    pub fn on_leadership_ended(&mut self, tracker: &SessionTracker, now: Millis) {
+    pub(crate) fn on_leadership_ended(&mut self, tracker: &SessionTracker, now: Millis) {
         self.owners.retain(|_, owner| matches!(owner, Owner::Here(_)));
         for &session in self.owners.keys() {
             if let Some(timeout_ms) = tracker.timeout_ms(session) {
@@ -237,7 +237,7 @@ impl Sessions {
     }
 
     /// Returns a session's last report. A local session needs none, and counts as reported `now`.
-    pub fn last_report(&self, session: SessionId, now: Millis) -> Report {
+    pub(crate) fn last_report(&self, session: SessionId, now: Millis) -> Report {
         self.reports.last(session).unwrap_or_else(|| Report {
             timeout_ms: self.locals.tracker().timeout_ms(session).unwrap_or(0),
             sent_at: now,
@@ -246,17 +246,17 @@ impl Sessions {
     }
 
     /// Returns what a learner reports to its leader.
-    pub fn reports_mut(&mut self) -> &mut Reports {
+    pub(crate) fn reports_mut(&mut self) -> &mut Reports {
         &mut self.reports
     }
 
     /// Returns the sessions that only this server knows.
-    pub fn locals(&self) -> &LocalSessionSet {
+    pub(crate) fn locals(&self) -> &LocalSessionSet {
         &self.locals
     }
 
     /// Like [`locals`](Sessions::locals), for changing them.
-    pub fn locals_mut(&mut self) -> &mut LocalSessionSet {
+    pub(crate) fn locals_mut(&mut self) -> &mut LocalSessionSet {
         &mut self.locals
     }
 
@@ -267,7 +267,7 @@ impl Sessions {
     }
 
     /// Ends the local sessions that have timed out, and returns their number.
-    pub fn expire_local(&mut self, now: Millis) -> u64 {
+    pub(crate) fn expire_local(&mut self, now: Millis) -> u64 {
         let due = self.locals.expire(now);
         for &session in &due {
             tracing::info!(%session, "local session expired");
@@ -277,7 +277,7 @@ impl Sessions {
     }
 
     /// Removes a local session and closes its connection. Its client sees it as expired.
-    pub fn end_local(&mut self, session: SessionId) {
+    pub(crate) fn end_local(&mut self, session: SessionId) {
         self.locals.close(session);
         self.evict(session);
     }

@@ -17,12 +17,12 @@ impl Replica {
     }
 
     /// Whether client requests are waiting for a new leader.
-    pub fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         self.state.is_paused() || (!self.state.leads() && !self.clients.held.is_empty())
     }
 
     /// Stops accepting writes for shutdown. Held writes are refused too, in slices.
-    pub fn stop_accepting(&mut self, now: Now) {
+    pub(crate) fn stop_accepting(&mut self, now: Now) {
         self.db.stop_accepting();
         self.with_requests(now, |requests, _| requests.handle_held());
         self.backlog().notify();

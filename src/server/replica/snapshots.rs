@@ -60,7 +60,7 @@ const NODE_LEN: u64 = 4 + 4 + 8 + 60;
 const SESSION_LEN: u64 = 8 + 4;
 
 /// Estimates the size of a snapshot of `tree`, in bytes.
-pub fn len_estimate(tree: &Tree) -> u64 {
+pub(crate) fn len_estimate(tree: &Tree) -> u64 {
     let records = tree.node_count() as u64 * NODE_LEN + tree.sessions().len() as u64 * SESSION_LEN;
     tree.stored_bytes() + tree.acl_bytes() + records
 }
@@ -186,17 +186,17 @@ impl SpaceNeeds {
     }
 
     /// Waits until the writer calls [`check`](SpaceNeeds::check).
-    pub async fn until_check_is_due(&self) {
+    pub(crate) async fn until_check_is_due(&self) {
         self.check_due.wait().await;
     }
 
     /// Whether the writer waits in [`check`](SpaceNeeds::check).
-    pub fn is_check_due(&self) -> bool {
+    pub(crate) fn is_check_due(&self) -> bool {
         self.is_check_due.get()
     }
 
     /// Lets the writer continue, because no more space can or need be freed.
-    pub fn end_check(&self) {
+    pub(crate) fn end_check(&self) {
         self.is_check_due.set(false);
         self.checked.notify();
     }
@@ -320,7 +320,7 @@ impl SnapshotControl {
     }
 
     /// Records that this server's log is durable up to `upto`.
-    pub fn set_durable(&self, upto: Zxid) {
+    pub(crate) fn set_durable(&self, upto: Zxid) {
         self.durable.set(Some(upto));
         self.wake_writer.notify();
     }
@@ -349,14 +349,14 @@ impl SnapshotControl {
     ///
     /// A tree supports one traversal at a time, and a learner has priority. The snapshot in progress is asked to stop,
     /// and none starts until [`reclaim_tree`](SnapshotControl::reclaim_tree).
-    pub fn lend_tree(&self) -> bool {
+    pub(crate) fn lend_tree(&self) -> bool {
         self.is_lent.set(true);
         self.wake_writer.notify();
         !self.is_busy.get()
     }
 
     /// Releases the reservation made by [`lend_tree`](SnapshotControl::lend_tree), if there is one.
-    pub fn reclaim_tree(&self) {
+    pub(crate) fn reclaim_tree(&self) {
         let was_lent = self.is_lent.replace(false);
         if was_lent {
             self.resumed.notify();

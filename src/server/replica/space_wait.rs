@@ -35,7 +35,7 @@ impl SpaceWait {
     }
 
     /// Returns the wait as a stall that ends at `now`, because clients could not resume their sessions during it.
-    pub fn into_stall(self, now: Millis) -> Stall {
+    pub(crate) fn into_stall(self, now: Millis) -> Stall {
         Stall {
             length_ms: now.to_i64() - self.since.to_i64(),
             ended_at: now,

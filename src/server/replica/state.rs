@@ -52,7 +52,7 @@ impl ReplicaState {
     }
 
     /// Returns the sequencer, if this server orders writes.
-    pub fn sequencer(&self) -> Option<&Sequencer> {
+    pub(crate) fn sequencer(&self) -> Option<&Sequencer> {
         if let ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) = self {
             Some(sequencer)
         } else {
@@ -62,7 +62,7 @@ impl ReplicaState {
 
     /// Like [`sequencer`](ReplicaState::sequencer), for changing it.
     #[inline]
-    pub fn sequencer_mut(&mut self) -> Option<&mut Sequencer> {
+    pub(crate) fn sequencer_mut(&mut self) -> Option<&mut Sequencer> {
         match self {
             ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) => Some(sequencer),
             ReplicaState::Looking(_) | ReplicaState::Learner(..) => None,
@@ -70,7 +70,7 @@ impl ReplicaState {
     }
 
     /// Returns the fences, if this member is the leader.
-    pub fn fences_mut(&mut self) -> Option<&mut Fences> {
+    pub(crate) fn fences_mut(&mut self) -> Option<&mut Fences> {
         match self {
             ReplicaState::Leader(.., fences) => Some(fences),
             _ => None,
@@ -93,13 +93,13 @@ impl ReplicaState {
     }
 
     /// Whether this member is a learner whose leader runs ZooKeeper.
-    pub fn follows_zookeeper(&self) -> bool {
+    pub(crate) fn follows_zookeeper(&self) -> bool {
         matches!(self, ReplicaState::Learner(_, revalidations) if revalidations.is_unfenced())
     }
 
     /// Whether `txn` shows that a suspended client has moved to another member. See [`Looking::shows_move`].
     #[inline]
-    pub fn shows_move(&self, txn: &Txn) -> bool {
+    pub(crate) fn shows_move(&self, txn: &Txn) -> bool {
         matches!(self, ReplicaState::Looking(looking) if looking.shows_move(txn))
     }
 
@@ -114,20 +114,20 @@ impl ReplicaState {
 
     /// Whether a write is partly prepared.
     #[inline]
-    pub fn is_preparing(&self) -> bool {
+    pub(crate) fn is_preparing(&self) -> bool {
         self.sequencer().is_some_and(Sequencer::is_preparing)
     }
 
     /// Whether client requests must be held: for a new leader, for an earlier write, or for room in the log.
     #[inline]
-    pub fn must_hold(&self, db: &Database) -> bool {
+    pub(crate) fn must_hold(&self, db: &Database) -> bool {
         let waits_for_room = || db.room() == LogRoom::Soon || self.awaits_successor(db);
         self.is_paused() || self.is_preparing() || (self.leads() && waits_for_room())
     }
 
     /// Whether this member leads although its log is full, and will probably hand over soon.
     #[inline]
-    pub fn awaits_successor(&self, db: &Database) -> bool {
+    pub(crate) fn awaits_successor(&self, db: &Database) -> bool {
         let ReplicaState::Leader(term, ..) = self else {
             return false;
         };

@@ -129,7 +129,7 @@ impl ZabHandler<'_> {
     }
 
     /// Handles the parts of a message from the log that concern only members.
-    pub fn on_log(&mut self, report: FromLog) {
+    pub(crate) fn on_log(&mut self, report: FromLog) {
         match report {
             FromLog::Durable { upto, .. } => {
                 if upto <= self.member.peer().history().last() {
@@ -155,7 +155,7 @@ impl ZabHandler<'_> {
     }
 
     /// Flushes the proposals, and sends the encoded packets to the link.
-    pub fn end_turn(&mut self) {
+    pub(crate) fn end_turn(&mut self) {
         self.member.input(|peer, _, out| peer.flush(out));
         self.run_actions();
         if matches!(self.state, ReplicaState::Leader(.., fences) if fences.has_replies()) {
@@ -166,12 +166,12 @@ impl ZabHandler<'_> {
     }
 
     /// Returns when the link role was last known to run.
-    pub fn link_running_at(&self) -> Millis {
+    pub(crate) fn link_running_at(&self) -> Millis {
         self.zab.heartbeats.link_running_at(self.member)
     }
 
     /// Returns how much later than the others a ZooKeeper learner reports its active sessions, or 0 if there is none.
-    pub fn java_report_delay_ms(&self) -> i64 {
+    pub(crate) fn java_report_delay_ms(&self) -> i64 {
         self.zab.heartbeats.java_report_delay_ms(self.member)
     }
 

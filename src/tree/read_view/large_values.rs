@@ -24,22 +24,22 @@ struct Value {
 impl LargeValues {
     /// Returns the length of the values that only saved states keep.
     #[inline]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns whether a state refers to this value.
-    pub fn contains(&self, data: &Bytes) -> bool {
+    pub(crate) fn contains(&self, data: &Bytes) -> bool {
         self.by_address.contains_key(&data.as_ptr().addr())
     }
 
     /// Adds a reference to a value that the tree has.
-    pub fn add(&mut self, data: &Bytes) {
+    pub(crate) fn add(&mut self, data: &Bytes) {
         self.by_address.entry(data.as_ptr().addr()).or_default().references += 1;
     }
 
     /// Undoes [`add`](LargeValues::add).
-    pub fn remove(&mut self, data: &Bytes) {
+    pub(crate) fn remove(&mut self, data: &Bytes) {
         let address = data.as_ptr().addr();
         let value = self.by_address.get_mut(&address).expect("the value was added");
         value.references -= 1;
@@ -50,7 +50,7 @@ impl LargeValues {
     }
 
     /// Counts a value that the tree is about to drop, if a state refers to it.
-    pub fn on_dropped(&mut self, data: &Bytes) {
+    pub(crate) fn on_dropped(&mut self, data: &Bytes) {
         if let Some(value) = self.by_address.get_mut(&data.as_ptr().addr()) {
             self.bytes = self.bytes - value.counted_bytes + data.len();
             value.counted_bytes = data.len();

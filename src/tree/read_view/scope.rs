@@ -87,7 +87,7 @@ pub(super) struct OpenViews {
 
 impl OpenViews {
     /// Adds a view that reads `scopes`.
-    pub fn insert(&mut self, view: u64, scopes: &[Scope]) {
+    pub(crate) fn insert(&mut self, view: u64, scopes: &[Scope]) {
         let indexed_max = if self.filtered.len() < FILTERS_HIGH {
             FEW_SCOPES
         } else {
@@ -102,7 +102,7 @@ impl OpenViews {
     }
 
     /// Removes a view if it is open.
-    pub fn remove(&mut self, view: u64) {
+    pub(crate) fn remove(&mut self, view: u64) {
         self.filtered.remove(&view);
         for scope in self.indexed.remove(&view).unwrap_or_default() {
             self.by_scope.remove(&(scope, view));
@@ -110,13 +110,13 @@ impl OpenViews {
     }
 
     /// Returns the newest of `views` that may read the data, stat or ACL of the node at `node_path`.
-    pub fn content_reader(&self, node_path: &str, views: RangeInclusive<u64>) -> Option<u64> {
+    pub(crate) fn content_reader(&self, node_path: &str, views: RangeInclusive<u64>) -> Option<u64> {
         let scopes = [Scope::node(node_path), Scope::children(path::parent(node_path))];
         self.reader(&scopes, views)
     }
 
     /// Returns the newest of `views` that may list the name of the node at `node_path`.
-    pub fn name_reader(&self, node_path: &str, views: RangeInclusive<u64>) -> Option<u64> {
+    pub(crate) fn name_reader(&self, node_path: &str, views: RangeInclusive<u64>) -> Option<u64> {
         self.reader(&[Scope::names(path::parent(node_path))], views)
     }
 

@@ -47,7 +47,7 @@ impl Tree {
 
     /// Returns whether a snapshot is in progress.
     #[inline]
-    pub fn is_snapshotting(&self) -> bool {
+    pub(crate) fn is_snapshotting(&self) -> bool {
         self.store.snapshot().is_some()
     }
 

@@ -258,7 +258,7 @@ impl LearnerHandler {
     ///
     /// The answer must keep its position among the commits. A Java learner handles answers in request order, so if a
     /// later commit overtook the answer, all of that learner's clients would wait forever.
-    pub fn queue_sync(&mut self, link: LinkId, last: Zxid, out: &mut Outbox) -> bool {
+    pub(crate) fn queue_sync(&mut self, link: LinkId, last: Zxid, out: &mut Outbox) -> bool {
         self.confirmed_syncs.push_back(last);
         self.answer_syncs(link, out);
         self.confirmed_syncs.len() <= SYNCS_MAX
@@ -315,7 +315,7 @@ impl LearnerHandler {
     }
 
     /// Samples the learner's lag behind the `last` proposal.
-    pub fn measure_lag(&mut self, last: Zxid, now: Millis) {
+    pub(crate) fn measure_lag(&mut self, last: Zxid, now: Millis) {
         self.proposal_lag.sample(self.last_received(), last, now);
     }
 
@@ -361,7 +361,13 @@ impl LearnerHandler {
 
     /// Sends pending packets while the window has room. `commit_point` is the last zxid that is committed, or will be
     /// once the leader is active. Returns whether the learner has been sent everything.
-    pub fn send_pending(&mut self, link: LinkId, history: &History, commit_point: Zxid, out: &mut Outbox) -> bool {
+    pub(crate) fn send_pending(
+        &mut self,
+        link: LinkId,
+        history: &History,
+        commit_point: Zxid,
+        out: &mut Outbox,
+    ) -> bool {
         if self.stage != HandlerStage::Streaming || self.is_reading() {
             return false;
         }

@@ -50,7 +50,7 @@ use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent}
 use crate::settings::ZabLimits;
 
 /// The maximum number of learner links, including voters and observers.
-pub const LEARNERS_MAX: usize = 512;
+pub(crate) const LEARNERS_MAX: usize = 512;
 
 /// The phase of the leader's term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -200,23 +200,23 @@ impl Leader {
     }
 
     /// Returns why the leader resigned, if it has. The caller checks this after every input.
-    pub fn resigned(&self) -> Option<&'static str> {
+    pub(crate) fn resigned(&self) -> Option<&'static str> {
         self.resigned
     }
 
     /// Returns the epoch that the next term must exceed, or 0 if none is known.
-    pub fn later_promise(&self) -> Epoch {
+    pub(crate) fn later_promise(&self) -> Epoch {
         self.later_promise
     }
 
     /// Sets the id to give the ensemble if it has none. Call this before any learner promises.
-    pub fn set_new_id(&mut self, id: EnsembleId) {
+    pub(crate) fn set_new_id(&mut self, id: EnsembleId) {
         self.new_id = id;
     }
 
     /// Makes the new epoch exceed `promised`, which a voter is known to have promised. Otherwise that voter's hello
     /// could end this term and cause another election.
-    pub fn begin_above(&mut self, promised: Epoch) {
+    pub(crate) fn begin_above(&mut self, promised: Epoch) {
         if self.phase == Phase::AwaitingHellos {
             self.epoch = self.epoch.max(next_epoch(promised));
         }
@@ -233,7 +233,7 @@ impl Leader {
     }
 
     /// Shortens the deadline of a designated leader, so that an election follows soon if no quorum joins it.
-    pub fn limit_deadline(&mut self, until: Millis) {
+    pub(crate) fn limit_deadline(&mut self, until: Millis) {
         self.deadline = self.deadline.min(until);
     }
 

@@ -33,7 +33,7 @@ impl Priority {
     }
 
     /// Returns whether a member that reports this priority is fit to lead.
-    pub fn is_fit(self) -> bool {
+    pub(crate) fn is_fit(self) -> bool {
         self > Priority::DRAINING
     }
 

@@ -13,7 +13,7 @@ use crate::restored::has_old_data;
 
 impl Learner {
     /// Makes this empty member abstain, because another member is known to have data.
-    pub fn abstain(&mut self) {
+    pub(crate) fn abstain(&mut self) {
         self.abstains = true;
     }
 

@@ -34,7 +34,7 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// Creates the state of a member that has heard no other. With `may_start_empty`, it may vote without data.
-    pub fn new(may_start_empty: bool) -> Candidate {
+    pub(crate) fn new(may_start_empty: bool) -> Candidate {
         Candidate {
             newcomer: Newcomer::new(may_start_empty),
             founding: Founding::default(),
@@ -45,7 +45,13 @@ impl Candidate {
     }
 
     /// Prepares `election` for a new round, and returns the candidacy to start it with.
-    pub fn enter(&mut self, member: &Member, local: &LocalState, election: &mut Election, now: Millis) -> Candidacy {
+    pub(crate) fn enter(
+        &mut self,
+        member: &Member,
+        local: &LocalState,
+        election: &mut Election,
+        now: Millis,
+    ) -> Candidacy {
         if !self.may_yield(member, local, election, now) {
             self.yielding.cancel();
         }
@@ -69,81 +75,81 @@ impl Candidate {
     }
 
     /// Returns why this member abstains from elections, if it does.
-    pub fn abstention(&self, local: &LocalState) -> Option<Abstention> {
+    pub(crate) fn abstention(&self, local: &LocalState) -> Option<Abstention> {
         self.newcomer.abstention(local)
     }
 
     /// Returns whether neither the vote nor the promise of this member may count.
-    pub fn abstains(&self, local: &LocalState) -> bool {
+    pub(crate) fn abstains(&self, local: &LocalState) -> bool {
         self.abstention(local).is_some()
     }
 
     /// Records that `holder` has data, which makes an empty member abstain.
-    pub fn note_data_holder(&mut self, holder: Sid) {
+    pub(crate) fn note_data_holder(&mut self, holder: Sid) {
         self.newcomer.note_data_holder(holder);
     }
 
     /// Returns what the other voters have reported about their data.
-    pub fn founding(&self) -> &Founding {
+    pub(crate) fn founding(&self) -> &Founding {
         &self.founding
     }
 
     /// Records that `from` has answered, and whether it is empty.
-    pub fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
+    pub(crate) fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
         self.founding.note_answer(from, notification, member);
     }
 
     /// Returns whether this member votes without data, and has to wait for a voter that may still report some.
-    pub fn awaits_voters(&self, member: &Member, local: &LocalState) -> bool {
+    pub(crate) fn awaits_voters(&self, member: &Member, local: &LocalState) -> bool {
         self.votes_while_empty(local) && self.founding.awaited_voters(member).next().is_some()
     }
 
     /// Advances the grace period of a member that votes without data.
-    pub fn run_grace_timer(&mut self, member: &Member, local: &LocalState, now: Millis, out: &mut Outbox) {
+    pub(crate) fn run_grace_timer(&mut self, member: &Member, local: &LocalState, now: Millis, out: &mut Outbox) {
         if self.votes_while_empty(local) {
             self.founding.run_grace_timer(member, now, out);
         }
     }
 
     /// Records that this member serves in `epoch`, so that the voters that were empty may have data by now.
-    pub fn on_serving(&mut self, epoch: Epoch) {
+    pub(crate) fn on_serving(&mut self, epoch: Epoch) {
         self.founding.on_serving(epoch);
     }
 
     /// Records that this member begins a term under `winner`, which extends a yield.
-    pub fn on_elected(&mut self, winner: Sid, limits: &ZabLimits, now: Millis) {
+    pub(crate) fn on_elected(&mut self, winner: Sid, limits: &ZabLimits, now: Millis) {
         self.yielding.on_elected(winner, limits, now);
     }
 
     /// Records a term as leader that did not begin, which may start a yield.
-    pub fn on_failed_term(&mut self, cause: FailureCause) {
+    pub(crate) fn on_failed_term(&mut self, cause: FailureCause) {
         self.yielding.on_failed_term(cause);
     }
 
     /// Makes this member yield, because a successor has missed its handover, or because it has stepped aside.
-    pub fn yield_in_next_election(&mut self) {
+    pub(crate) fn yield_in_next_election(&mut self) {
         self.yielding.begin_with_next_election();
     }
 
     /// Records that this member serves as the leader, which ends a yield after failed terms.
-    pub fn on_leading(&mut self) {
+    pub(crate) fn on_leading(&mut self) {
         self.yielding.on_leading();
     }
 
     /// Records that this member serves as a learner, which ends a yield after failed terms.
-    pub fn on_following(&mut self, limits: &ZabLimits, now: Millis) {
+    pub(crate) fn on_following(&mut self, limits: &ZabLimits, now: Millis) {
         self.yielding.on_following(limits, now);
     }
 
     /// Ends a yield whose time is up. Returns whether there was one.
-    pub fn end_yield_if_due(&mut self, now: Millis) -> bool {
+    pub(crate) fn end_yield_if_due(&mut self, now: Millis) -> bool {
         self.yielding.end_if_due(now)
     }
 
     /// Adjusts the end of this member's yield after a voter's notification. If the voter is looking, the yield is
     /// limited to the duration of an election. If the voter has chosen another winner, the yield is extended. Call this
     /// only while this member is looking.
-    pub fn note_progress(
+    pub(crate) fn note_progress(
         &mut self,
         notification: &Notification,
         member: &Member,
@@ -167,18 +173,24 @@ impl Candidate {
     }
 
     /// Records that a notification from `from` has arrived.
-    pub fn note_heard(&mut self, from: Sid, member: &Member, now: Millis) {
+    pub(crate) fn note_heard(&mut self, from: Sid, member: &Member, now: Millis) {
         self.minority.note_heard(from, member, now);
         self.unanswered.note_heard(from, member);
     }
 
     /// Ends a yield in a minority.
-    pub fn leave_minority(&mut self) {
+    pub(crate) fn leave_minority(&mut self) {
         self.minority.end_yield();
     }
 
     /// Begins or ends a yield in a minority. Returns whether it has done either.
-    pub fn update_minority(&mut self, member: &Member, local: &LocalState, election: &Election, now: Millis) -> bool {
+    pub(crate) fn update_minority(
+        &mut self,
+        member: &Member,
+        local: &LocalState,
+        election: &Election,
+        now: Millis,
+    ) -> bool {
         let since = self.minority.period_start(member.limits(), now);
         let is_heard = |sid: Sid| self.minority.has_heard(sid, since);
         let should_yield = self.minority.hears_only_minority(member, since)

@@ -30,7 +30,7 @@ struct EarlyLearner {
 
 impl EarlyLearners {
     /// Stores an early learner's hello. Closes the link for any other packet, or if too many are waiting.
-    pub fn on_packet(&mut self, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
+    pub(crate) fn on_packet(&mut self, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
         let is_first_packet = !self.waiting.contains_key(&link);
         let has_room = self.waiting.len() < WAITING_MAX;
         match packet {
@@ -45,25 +45,25 @@ impl EarlyLearners {
     }
 
     /// Forgets the learner on `link`, if one was waiting there.
-    pub fn on_closed(&mut self, link: LinkId) {
+    pub(crate) fn on_closed(&mut self, link: LinkId) {
         self.waiting.remove(&link);
     }
 
     /// Removes all waiting learners, and returns their hellos in the order of their links.
-    pub fn take_hellos(&mut self) -> impl Iterator<Item = (LinkId, Hello)> + use<> {
+    pub(crate) fn take_hellos(&mut self) -> impl Iterator<Item = (LinkId, Hello)> + use<> {
         let waiting = core::mem::take(&mut self.waiting);
         waiting.into_iter().map(|(link, learner)| (link, learner.hello))
     }
 
     /// Closes all waiting links, because this member was not elected.
-    pub fn close_all(&mut self, out: &mut Outbox) {
+    pub(crate) fn close_all(&mut self, out: &mut Outbox) {
         for (link, _) in self.take_hellos() {
             out.push(Action::close(link, CloseReason::TermEnded));
         }
     }
 
     /// Closes the links that have waited too long.
-    pub fn close_expired(&mut self, now: Millis, out: &mut Outbox) {
+    pub(crate) fn close_expired(&mut self, now: Millis, out: &mut Outbox) {
         let is_expired = |_: &LinkId, learner: &mut EarlyLearner| now > learner.since.plus(WAIT_MAX_MS);
         for (link, _) in self.waiting.extract_if(.., is_expired) {
             out.push(Action::close(link, CloseReason::TermEnded));

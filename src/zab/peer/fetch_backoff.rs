@@ -27,7 +27,7 @@ pub(super) struct FetchBackoff {
 
 impl FetchBackoff {
     /// Records that a snapshot from `leader` could not be adopted, or that another is needed because the trees differ.
-    pub fn on_failure(&mut self, leader: Sid, now: Millis) {
+    pub(crate) fn on_failure(&mut self, leader: Sid, now: Millis) {
         let is_repeated = self.leader == Some(leader) && now < self.not_before.plus(FORGET_AFTER_MS);
         let pause_ms = if is_repeated {
             (self.pause_ms * 2).clamp(PAUSE_FIRST_MS, PAUSE_MAX_MS)
@@ -43,7 +43,7 @@ impl FetchBackoff {
     }
 
     /// Called when a term under `leader` begins. Returns how long to wait before connecting.
-    pub fn begin_term(&mut self, leader: Sid, now: Millis) -> i64 {
+    pub(crate) fn begin_term(&mut self, leader: Sid, now: Millis) -> i64 {
         let must_wait = self.leader == Some(leader) && now < self.not_before;
         if !must_wait {
             self.waits_since = None;
@@ -54,7 +54,7 @@ impl FetchBackoff {
     }
 
     /// Returns whether this term's pause is still running, and began at least `at_least_ms` ago.
-    pub fn has_waited(&self, at_least_ms: i64, now: Millis) -> bool {
+    pub(crate) fn has_waited(&self, at_least_ms: i64, now: Millis) -> bool {
         now < self.not_before && self.waits_since.is_some_and(|since| now >= since.plus(at_least_ms))
     }
 }

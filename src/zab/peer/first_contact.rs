@@ -28,7 +28,7 @@ pub(super) struct FirstContact {
 
 impl FirstContact {
     /// Returns how long to wait for the first packet of `leader`, from the first connection attempt on.
-    pub fn timeout_ms(&self, limits: &ZabLimits, leader: Sid) -> i64 {
+    pub(crate) fn timeout_ms(&self, limits: &ZabLimits, leader: Sid) -> i64 {
         let doublings = if self.unreached.contains(&leader) {
             self.repeats.saturating_add(1)
         } else {
@@ -48,7 +48,7 @@ impl FirstContact {
     }
 
     /// Records that the first packet of `leader` has not arrived in time.
-    pub fn on_expired(&mut self, leader: Sid) {
+    pub(crate) fn on_expired(&mut self, leader: Sid) {
         let is_first_time = self.unreached.insert(leader);
         if !is_first_time {
             self.repeats = self.repeats.saturating_add(1);
@@ -56,7 +56,7 @@ impl FirstContact {
     }
 
     /// Returns to the shortest timeout for every leader.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = FirstContact::default();
     }
 }

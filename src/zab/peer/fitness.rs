@@ -38,7 +38,7 @@ struct Attempt {
 
 impl Fitness {
     /// Creates the state of a member that is fit.
-    pub fn new() -> Fitness {
+    pub(crate) fn new() -> Fitness {
         Fitness {
             priority: Priority::DEFAULT,
             since: Millis::new(0),
@@ -49,29 +49,29 @@ impl Fitness {
     }
 
     /// Returns the priority that this member reports.
-    pub fn priority(&self) -> Priority {
+    pub(crate) fn priority(&self) -> Priority {
         self.priority
     }
 
     /// Records the end of a term as the leader. Returns whether this member has stepped aside.
-    pub fn on_term_ended(&mut self) -> bool {
+    pub(crate) fn on_term_ended(&mut self) -> bool {
         self.log_blocked_since = None;
         take(&mut self.is_stepping_aside)
     }
 
     /// Records that the log is blocked, and returns for how long it has been, in ms.
-    pub fn on_log_blocked(&mut self, now: Millis) -> i64 {
+    pub(crate) fn on_log_blocked(&mut self, now: Millis) -> i64 {
         let since = *self.log_blocked_since.get_or_insert(now);
         now.to_i64() - since.to_i64()
     }
 
     /// Records that the log is not blocked.
-    pub fn on_log_unblocked(&mut self) {
+    pub(crate) fn on_log_unblocked(&mut self) {
         self.log_blocked_since = None;
     }
 
     /// Records the priority that this member reports.
-    pub fn on_priority(&mut self, priority: Priority, now: Millis) {
+    pub(crate) fn on_priority(&mut self, priority: Priority, now: Millis) {
         if priority != self.priority {
             self.priority = priority;
             self.since = now;
@@ -82,18 +82,18 @@ impl Fitness {
     }
 
     /// Returns whether this member has been unfit for `grace_ms`, and the pause after its last attempt is over.
-    pub fn is_due(&self, grace_ms: i64, now: Millis) -> bool {
+    pub(crate) fn is_due(&self, grace_ms: i64, now: Millis) -> bool {
         let has_paused = self.attempt.is_none_or(|last| now >= last.at.plus(last.pause_ms));
         !self.priority.is_fit() && now >= self.since.plus(grace_ms) && has_paused
     }
 
     /// Returns whether this member has lacked disk space for `grace_ms`.
-    pub fn has_lacked_space(&self, grace_ms: i64, now: Millis) -> bool {
+    pub(crate) fn has_lacked_space(&self, grace_ms: i64, now: Millis) -> bool {
         self.priority == Priority::NO_SPACE && now >= self.since.plus(grace_ms)
     }
 
     /// Records an attempt to step aside.
-    pub fn on_attempt(&mut self, now: Millis) {
+    pub(crate) fn on_attempt(&mut self, now: Millis) {
         let pause_ms = match self.attempt {
             Some(last) => PAUSE_MAX_MS.min(2 * last.pause_ms),
             None => PAUSE_MIN_MS,

@@ -24,7 +24,7 @@ pub(super) struct ForeignData {
 
 impl ForeignData {
     /// Records whether a notification shows other data than this member was just restored to.
-    pub fn on_notification(
+    pub(crate) fn on_notification(
         &mut self,
         from: Sid,
         notification: &Notification,
@@ -41,7 +41,7 @@ impl ForeignData {
     }
 
     /// Logs that `member` has another ensemble's data, unless that was logged before.
-    pub fn report(&mut self, member: Sid, out: &mut Outbox) {
+    pub(crate) fn report(&mut self, member: Sid, out: &mut Outbox) {
         let is_new = self.reported.insert(member);
         if is_new {
             out.push(Action::LogEvent(ZabEvent::Foreign { member }));
@@ -49,7 +49,7 @@ impl ForeignData {
     }
 
     /// Returns whether this member was just restored, and `sid` is known to have other data.
-    pub fn is_unrelated(&self, sid: Sid, local: &LocalState) -> bool {
+    pub(crate) fn is_unrelated(&self, sid: Sid, local: &LocalState) -> bool {
         local.is_just_restored() && self.unrelated.contains(&sid)
     }
 }

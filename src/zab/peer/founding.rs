@@ -61,7 +61,7 @@ pub(super) struct Founding {
 
 impl Founding {
     /// Records that a voter has answered. Other senders, and members that are no longer voters, are forgotten.
-    pub fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
+    pub(crate) fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
         let answer = match notification.holds {
             _ if !notification.is_ringkeeper => Answer::Unreported,
             HeldData::Nothing => Answer::Empty,
@@ -73,7 +73,7 @@ impl Founding {
 
     /// Forgets which voters were empty, once in each `epoch` in which this member serves. They may have received data
     /// since, and send no notification about that.
-    pub fn on_serving(&mut self, epoch: Epoch) {
+    pub(crate) fn on_serving(&mut self, epoch: Epoch) {
         if self.served_in == epoch {
             return;
         }
@@ -84,13 +84,13 @@ impl Founding {
     }
 
     /// Returns the voters that have not answered, unless the grace period is over.
-    pub fn awaited_voters(&self, member: &Member) -> impl Iterator<Item = Sid> {
+    pub(crate) fn awaited_voters(&self, member: &Member) -> impl Iterator<Item = Sid> {
         let voters = member.electorate().voters().iter().copied();
         voters.filter(move |sid| self.grace != Grace::Over && *sid != member.id() && !self.has_answered(*sid))
     }
 
     /// Starts the grace period when a quorum has answered, and logs its end.
-    pub fn run_grace_timer(&mut self, member: &Member, now: Millis, out: &mut Outbox) {
+    pub(crate) fn run_grace_timer(&mut self, member: &Member, now: Millis, out: &mut Outbox) {
         let Some(awaited) = self.awaited_voters(member).next() else {
             return;
         };
@@ -117,7 +117,13 @@ impl Founding {
     ///
     /// A founder that has promised an epoch below the gap is still treated as empty, because that promise may have been
     /// to another empty member. A designated leader never skips: it continues a term that had a quorum.
-    pub fn must_skip_epochs(&self, hello: &Hello, member: &Member, local: &LocalState, election: &Election) -> bool {
+    pub(crate) fn must_skip_epochs(
+        &self,
+        hello: &Hello,
+        member: &Member,
+        local: &LocalState,
+        election: &Election,
+    ) -> bool {
         let accepted = hello.accepted_epoch.to_u32();
         let is_founder = hello.origin == Some(DataOrigin::Founder);
         let is_blank = accepted == 0 || (is_founder && accepted < RECOVERY_EPOCH_GAP);
@@ -139,7 +145,7 @@ impl Founding {
     ///
     /// `is_heard` returns whether this member still hears a voter. Only such a voter is assumed to be still empty: a
     /// voter sends no notification when it receives data, so a silent one may have data by now.
-    pub fn permits_yield(
+    pub(crate) fn permits_yield(
         &self,
         member: &Member,
         local: &LocalState,
@@ -156,7 +162,7 @@ impl Founding {
     }
 
     /// Returns whether a voter has answered that runs ZooKeeper. An empty member does not abstain for such a voter.
-    pub fn knows_zookeeper_voter(&self) -> bool {
+    pub(crate) fn knows_zookeeper_voter(&self) -> bool {
         self.answers.values().any(|answer| *answer == Answer::Unreported)
     }
 

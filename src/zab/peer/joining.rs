@@ -55,7 +55,7 @@ impl LookingVoter {
 
 impl Joining {
     /// Starts the timers of a term that begins `now`.
-    pub fn new(contact_by: Option<Millis>, limits: &ZabLimits, now: Millis) -> Joining {
+    pub(crate) fn new(contact_by: Option<Millis>, limits: &ZabLimits, now: Millis) -> Joining {
         Joining {
             contact_by,
             connect_by: now.plus(limits.suspect_timeouts_ms(CONNECT_TIMEOUT_FACTOR)),
@@ -64,12 +64,12 @@ impl Joining {
     }
 
     /// Records that the leader has sent a packet.
-    pub fn on_contact(&mut self) {
+    pub(crate) fn on_contact(&mut self) {
         self.contact_by = None;
     }
 
     /// Returns whether the leader's first packet has missed its deadline.
-    pub fn is_contact_overdue(&self, now: Millis) -> bool {
+    pub(crate) fn is_contact_overdue(&self, now: Millis) -> bool {
         self.contact_by.is_some_and(|deadline| now >= deadline)
     }
 
@@ -103,7 +103,12 @@ pub(super) struct JoinCheck<'a> {
 
 impl JoinCheck<'_> {
     /// Handles a notification. Returns the reason for the log, if the learner must end its term.
-    pub fn on_notification(&mut self, from: Sid, notification: &Notification, now: Millis) -> Option<&'static str> {
+    pub(crate) fn on_notification(
+        &mut self,
+        from: Sid,
+        notification: &Notification,
+        now: Millis,
+    ) -> Option<&'static str> {
         // The leader's notifications matter only until LEADERINFO arrives. After that, the leader closes the link when
         // its term ends, and the learner notices that.
         let awaits_leader_info = self.learner.epoch() == Epoch::default();

@@ -53,7 +53,7 @@ pub(super) struct LocalState {
 
 impl LocalState {
     /// Creates the state of a member that has recovered `epochs` and `history` from an idle disk.
-    pub fn new(epochs: Epochs, history: History) -> LocalState {
+    pub(crate) fn new(epochs: Epochs, history: History) -> LocalState {
         LocalState {
             epochs,
             history,
@@ -65,22 +65,22 @@ impl LocalState {
     }
 
     /// Returns the epochs that are on disk.
-    pub fn epochs(&self) -> Epochs {
+    pub(crate) fn epochs(&self) -> Epochs {
         self.epochs
     }
 
     /// Returns the logged history.
-    pub fn history(&self) -> &History {
+    pub(crate) fn history(&self) -> &History {
         &self.history
     }
 
     /// Returns the history, for the leader or learner that extends it.
-    pub fn history_mut(&mut self) -> &mut History {
+    pub(crate) fn history_mut(&mut self) -> &mut History {
         &mut self.history
     }
 
     /// Returns what this member reports about its data.
-    pub fn holds(&self) -> HeldData {
+    pub(crate) fn holds(&self) -> HeldData {
         match self.epochs.holds(self.history.last()) {
             // A damaged member reports data, so that empty members do not create a new ensemble.
             HeldData::Nothing if self.is_damaged => HeldData::Data,
@@ -89,17 +89,17 @@ impl LocalState {
     }
 
     /// Returns whether this member has no saved state and is not a founder.
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.epochs.are_blank() && self.epochs.origin != DataOrigin::Founder
     }
 
     /// Returns whether this member was restored, and has not synchronised with a leader since.
-    pub fn is_just_restored(&self) -> bool {
+    pub(crate) fn is_just_restored(&self) -> bool {
         self.epochs.seed().is_some()
     }
 
     /// Returns the history with which this member votes, unless it abstains.
-    pub fn candidacy(&self) -> Candidacy {
+    pub(crate) fn candidacy(&self) -> Candidacy {
         if self.is_just_restored() {
             return restored::CANDIDACY;
         }
@@ -110,49 +110,49 @@ impl LocalState {
     }
 
     /// Returns whether only a leader's snapshot can repair the state.
-    pub fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         self.is_damaged
     }
 
     /// Marks the state as damaged, until a snapshot is adopted.
-    pub fn mark_damaged(&mut self) {
+    pub(crate) fn mark_damaged(&mut self) {
         self.is_damaged = true;
     }
 
     /// Returns whether the state in memory must be replaced with the one on disk.
-    pub fn must_reload(&self) -> bool {
+    pub(crate) fn must_reload(&self) -> bool {
         self.must_reload
     }
 
     /// Records that the state must be reloaded before the next election.
-    pub fn request_reload(&mut self) {
+    pub(crate) fn request_reload(&mut self) {
         self.must_reload = true;
     }
 
     /// Sets whether the next term as a learner asks for a snapshot, although the state is intact.
-    pub fn set_wants_snapshot(&mut self, wants_snapshot: bool) {
+    pub(crate) fn set_wants_snapshot(&mut self, wants_snapshot: bool) {
         self.wants_snapshot = wants_snapshot;
     }
 
     /// Returns whether the term that begins must ask for a snapshot, and clears the request that a failed truncation
     /// has left. A damaged member asks in every term, until it is healed.
-    pub fn take_snapshot_request(&mut self) -> bool {
+    pub(crate) fn take_snapshot_request(&mut self) -> bool {
         let wants_snapshot = core::mem::take(&mut self.wants_snapshot);
         wants_snapshot || self.is_damaged
     }
 
     /// Returns whether an operation other than an append is in progress.
-    pub fn is_disk_busy(&self) -> bool {
+    pub(crate) fn is_disk_busy(&self) -> bool {
         self.in_progress.is_some()
     }
 
     /// Returns whether everything that was appended is on disk.
-    pub fn is_log_durable(&self) -> bool {
+    pub(crate) fn is_log_durable(&self) -> bool {
         self.history.durable() >= self.history.last()
     }
 
     /// Records the disk operation that the leader or learner has requested in `out`, if any.
-    pub fn note_disk_request(&mut self, out: &Outbox) {
+    pub(crate) fn note_disk_request(&mut self, out: &Outbox) {
         for action in out {
             let operation = match *action {
                 Action::SaveEpochs { epochs, adopt } => DiskOperation::SaveEpochs { epochs, adopt },
@@ -165,7 +165,7 @@ impl LocalState {
     }
 
     /// Starts the requested reload. The disk must be idle.
-    pub fn start_reload(&mut self, out: &mut Outbox) {
+    pub(crate) fn start_reload(&mut self, out: &mut Outbox) {
         Probe::MemberReloadsState.reach();
         self.must_reload = false;
         self.in_progress = Some(DiskOperation::Reload);
@@ -176,7 +176,7 @@ impl LocalState {
     ///
     /// # Panics
     /// If no save was requested.
-    pub fn on_saved(&mut self, out: &mut Outbox) {
+    pub(crate) fn on_saved(&mut self, out: &mut Outbox) {
         let Some(DiskOperation::SaveEpochs { epochs, adopt }) = self.in_progress.take() else {
             panic!("an epoch save was requested")
         };
@@ -190,23 +190,23 @@ impl LocalState {
     }
 
     /// Records that the truncation has ended, whether or not it succeeded.
-    pub fn on_truncated(&mut self) {
+    pub(crate) fn on_truncated(&mut self) {
         self.finish(DiskOperation::Truncate);
     }
 
     /// Records that the transfer of a snapshot has ended, whether or not it succeeded.
-    pub fn on_snapshot(&mut self) {
+    pub(crate) fn on_snapshot(&mut self) {
         self.finish(DiskOperation::ReceiveSnapshot);
     }
 
     /// Completes a reload, after which the log ends at `last`.
-    pub fn on_reloaded(&mut self, last: Zxid) {
+    pub(crate) fn on_reloaded(&mut self, last: Zxid) {
         self.finish(DiskOperation::Reload);
         self.history.replace(last);
     }
 
     /// Asserts the order of the epochs, and of the positions in the history.
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         assert!(
             self.epochs.current <= self.epochs.accepted,
             "an epoch is accepted before it is current"

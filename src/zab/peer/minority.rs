@@ -32,35 +32,35 @@ pub(super) struct Minority {
 
 impl Minority {
     /// Returns whether the member yields. That lasts through failed terms, until it serves or hears a quorum.
-    pub fn yields(&self) -> bool {
+    pub(crate) fn yields(&self) -> bool {
         self.yields_since.is_some()
     }
 
     /// Records that an election begins.
-    pub fn on_election(&mut self, now: Millis) {
+    pub(crate) fn on_election(&mut self, now: Millis) {
         self.looking_since = now;
     }
 
     /// Records a notification. Only those from other voters are kept.
-    pub fn note_heard(&mut self, from: Sid, member: &Member, now: Millis) {
+    pub(crate) fn note_heard(&mut self, from: Sid, member: &Member, now: Millis) {
         self.heard_at.insert(from, now);
         self.heard_at.retain(|sid, _| member.is_other_voter(*sid));
     }
 
     /// Returns the start of the period in which the member must have heard a quorum.
-    pub fn period_start(&self, limits: &ZabLimits, now: Millis) -> Millis {
+    pub(crate) fn period_start(&self, limits: &ZabLimits, now: Millis) -> Millis {
         let silence_ms = limits.suspect_timeouts_ms(SILENCE_FACTOR);
         self.yields_since.unwrap_or(now.plus(-silence_ms))
     }
 
     /// Returns whether `voter` was heard at or after `since`.
-    pub fn has_heard(&self, voter: Sid, since: Millis) -> bool {
+    pub(crate) fn has_heard(&self, voter: Sid, since: Millis) -> bool {
         self.heard_at.get(&voter).is_some_and(|heard_at| *heard_at >= since)
     }
 
     /// Returns whether the member is a voter that has been without a leader since `since`, and has heard other voters
     /// in that time, but no quorum.
-    pub fn hears_only_minority(&self, member: &Member, since: Millis) -> bool {
+    pub(crate) fn hears_only_minority(&self, member: &Member, since: Millis) -> bool {
         let has_waited = self.yields() || self.looking_since <= since;
         let hears_any = self.heard_at.values().any(|heard_at| *heard_at >= since);
         let hears_quorum = member.is_quorum_with(|sid| self.has_heard(sid, since));
@@ -68,12 +68,12 @@ impl Minority {
     }
 
     /// Begins a yield, which lasts until the voters heard from `since` on are a quorum.
-    pub fn begin_yield(&mut self, since: Millis) {
+    pub(crate) fn begin_yield(&mut self, since: Millis) {
         self.yields_since = Some(since);
     }
 
     /// Ends the yield, if there is one.
-    pub fn end_yield(&mut self) {
+    pub(crate) fn end_yield(&mut self) {
         self.yields_since = None;
     }
 }

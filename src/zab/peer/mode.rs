@@ -27,7 +27,7 @@ pub(super) enum PeerMode {
 
 impl PeerMode {
     /// Returns the leader's state, if this member leads.
-    pub fn leader(&self) -> Option<&Leader> {
+    pub(crate) fn leader(&self) -> Option<&Leader> {
         match self {
             PeerMode::Leading { leader, .. } => Some(leader),
             _ => None,
@@ -35,7 +35,7 @@ impl PeerMode {
     }
 
     /// Returns the leader's state for an input, if this member leads.
-    pub fn leader_mut(&mut self) -> Option<&mut Leader> {
+    pub(crate) fn leader_mut(&mut self) -> Option<&mut Leader> {
         match self {
             PeerMode::Leading { leader, .. } => Some(leader),
             _ => None,
@@ -43,7 +43,7 @@ impl PeerMode {
     }
 
     /// Returns the learner's state, if `link` is this member's link to its leader.
-    pub fn learner_on(&mut self, link: LinkId) -> Option<&mut Learner> {
+    pub(crate) fn learner_on(&mut self, link: LinkId) -> Option<&mut Learner> {
         match self {
             PeerMode::Learning { learner, .. } if learner.link() == link => Some(learner),
             _ => None,
@@ -51,7 +51,7 @@ impl PeerMode {
     }
 
     /// Returns the epoch in which this member serves clients, if it does.
-    pub fn serving_epoch(&self) -> Option<Epoch> {
+    pub(crate) fn serving_epoch(&self) -> Option<Epoch> {
         match self {
             PeerMode::Leading { leader, .. } if leader.is_active() => Some(leader.epoch()),
             PeerMode::Learning { learner, .. } if learner.is_serving() => Some(learner.epoch()),
@@ -60,12 +60,12 @@ impl PeerMode {
     }
 
     /// Returns whether this member serves clients, as the leader or as a learner.
-    pub fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.serving_epoch().is_some()
     }
 
     /// Makes a member that is settling hold an election, even if the last leader has named a successor.
-    pub fn forget_successor(&mut self) {
+    pub(crate) fn forget_successor(&mut self) {
         if let PeerMode::Settling(settling) = self {
             settling.successor = None;
         }
@@ -83,7 +83,7 @@ pub(super) struct Settling {
 
 impl Settling {
     /// Starts to settle after a term whose leader may have named a `successor`.
-    pub fn new(successor: Option<Sid>) -> Settling {
+    pub(crate) fn new(successor: Option<Sid>) -> Settling {
         Settling {
             successor,
             not_before: None,
@@ -91,17 +91,17 @@ impl Settling {
     }
 
     /// Returns the member that leads next without an election, if there is one.
-    pub fn successor(&self) -> Option<Sid> {
+    pub(crate) fn successor(&self) -> Option<Sid> {
         self.successor
     }
 
     /// Postpones the next election until `not_before`.
-    pub fn delay_until(&mut self, not_before: Millis) {
+    pub(crate) fn delay_until(&mut self, not_before: Millis) {
         self.not_before = Some(not_before);
     }
 
     /// Returns whether the next election is still postponed.
-    pub fn is_delayed(&self, now: Millis) -> bool {
+    pub(crate) fn is_delayed(&self, now: Millis) -> bool {
         self.not_before.is_some_and(|not_before| now < not_before)
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct Newcomer {
 
 impl Newcomer {
     /// Creates the state of a member that knows of no data yet.
-    pub fn new(may_start_empty: bool) -> Newcomer {
+    pub(crate) fn new(may_start_empty: bool) -> Newcomer {
         Newcomer {
             may_start_empty,
             data_holder: None,
@@ -42,12 +42,12 @@ impl Newcomer {
     }
 
     /// Records that `holder` has data, unless another member is already known to.
-    pub fn note_data_holder(&mut self, holder: Sid) {
+    pub(crate) fn note_data_holder(&mut self, holder: Sid) {
         self.data_holder.get_or_insert(holder);
     }
 
     /// Returns why a member with the state `local` abstains, if it does.
-    pub fn abstention(&self, local: &LocalState) -> Option<Abstention> {
+    pub(crate) fn abstention(&self, local: &LocalState) -> Option<Abstention> {
         let data_holder = self.data_holder;
         let may_vote_empty = self.may_start_empty && data_holder.is_none();
         if local.is_damaged() {

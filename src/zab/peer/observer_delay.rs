@@ -17,14 +17,14 @@ pub(super) struct ObserverDelay {
 
 impl ObserverDelay {
     /// Seeds the generator, so that members differ even if they were given the same `random_id`.
-    pub fn new(me: Sid, random_id: EnsembleId) -> ObserverDelay {
+    pub(crate) fn new(me: Sid, random_id: EnsembleId) -> ObserverDelay {
         ObserverDelay {
             state: random_id.to_u64() ^ me.to_u64().rotate_left(32),
         }
     }
 
     /// Returns a random delay below `max_ms`, or 0 if that is 0.
-    pub fn draw(&mut self, max_ms: i64) -> i64 {
+    pub(crate) fn draw(&mut self, max_ms: i64) -> i64 {
         // Drop one bit, so that the value is not negative.
         let random = (self.next_u64() >> 1).cast_signed();
         random.checked_rem(max_ms).unwrap_or(0)

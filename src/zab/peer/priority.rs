@@ -33,7 +33,7 @@ struct PastHandover {
 
 impl HandoverBackoff {
     /// Returns how long `successor` must keep up before a handover. Without a recent one, that is `first_ms`.
-    pub fn wait_ms(&self, successor: Sid, first_ms: i64, now: Millis) -> i64 {
+    pub(crate) fn wait_ms(&self, successor: Sid, first_ms: i64, now: Millis) -> i64 {
         match self.last.get(&successor) {
             Some(last) if now < last.at.plus(RESET_AFTER_MS) => last.waited_ms.saturating_mul(2).min(WAIT_MAX_MS),
             _ => first_ms,
@@ -41,23 +41,23 @@ impl HandoverBackoff {
     }
 
     /// Records an automatic handover, which doubles the next wait for `successor`.
-    pub fn on_handover(&mut self, successor: Sid, first_ms: i64, now: Millis) {
+    pub(crate) fn on_handover(&mut self, successor: Sid, first_ms: i64, now: Millis) {
         let waited_ms = self.wait_ms(successor, first_ms, now);
         self.last.insert(successor, PastHandover { at: now, waited_ms });
     }
 
     /// Records that the last leader has named this member as its successor.
-    pub fn on_named_successor(&mut self, now: Millis) {
+    pub(crate) fn on_named_successor(&mut self, now: Millis) {
         self.named_at = Some(now);
     }
 
     /// Records that this member is an active leader, so that any handover to it has succeeded.
-    pub fn on_leading(&mut self) {
+    pub(crate) fn on_leading(&mut self) {
         self.named_at = None;
     }
 
     /// Returns whether this member was recently named as the successor, and has not led since.
-    pub fn has_failed_to_take_over(&self, now: Millis) -> bool {
+    pub(crate) fn has_failed_to_take_over(&self, now: Millis) -> bool {
         self.named_at.is_some_and(|named_at| now < named_at.plus(WAIVED_MS))
     }
 }

@@ -63,7 +63,7 @@ pub(super) struct Support {
 
 impl Support {
     /// Starts tracking the voters of a new term. A designated leader assumes that all of them support it.
-    pub fn new(member: &Member, election: &Election, now: Millis) -> Support {
+    pub(crate) fn new(member: &Member, election: &Election, now: Millis) -> Support {
         let supporters = match election.outcome() {
             Some(outcome) => &outcome.supporters,
             None => member.electorate().voters(),
@@ -76,12 +76,12 @@ impl Support {
     }
 
     /// Records that `voter` has connected to the quorum port.
-    pub fn on_connected(&mut self, voter: Sid) {
+    pub(crate) fn on_connected(&mut self, voter: Sid) {
         self.stances.insert(voter, Stance::Supports);
     }
 
     /// Records the stance that a notification from `voter` shows.
-    pub fn on_notification(
+    pub(crate) fn on_notification(
         &mut self,
         voter: Sid,
         notification: &Notification,
@@ -97,7 +97,7 @@ impl Support {
     }
 
     /// Returns whether `leader` is not active, and can no longer get a quorum.
-    pub fn is_lost(&self, leader: &Leader, member: &Member, election: &Election) -> bool {
+    pub(crate) fn is_lost(&self, leader: &Leader, member: &Member, election: &Election) -> bool {
         // If no voter has withdrawn its support, no voter is looking for a leader, so a new election could not succeed
         // either. Resigning would gain nothing.
         if leader.is_active() || self.stances.values().all(|stance| *stance == Stance::Supports) {
@@ -115,7 +115,7 @@ impl Support {
     }
 
     /// Returns the likely reason why the term of `leader` has ended before it began.
-    pub fn failure_cause(&self, leader: &Leader) -> FailureCause {
+    pub(crate) fn failure_cause(&self, leader: &Leader) -> FailureCause {
         let has_voter_left = self.stances.values().any(|stance| *stance == Stance::Left);
         let has_timed_out = self.is_overdue || leader.resigned().is_some();
         if leader.awaits_hellos() && (has_voter_left || has_timed_out) {

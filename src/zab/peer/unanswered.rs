@@ -22,20 +22,20 @@ pub(super) struct Unanswered {
 
 impl Unanswered {
     /// Records that an election begins.
-    pub fn on_election(&mut self, now: Millis) {
+    pub(crate) fn on_election(&mut self, now: Millis) {
         for since in self.since.values_mut() {
             since.get_or_insert(now);
         }
     }
 
     /// Records a notification. Only those from other voters are kept.
-    pub fn note_heard(&mut self, from: Sid, member: &Member) {
+    pub(crate) fn note_heard(&mut self, from: Sid, member: &Member) {
         self.since.insert(from, None);
         self.since.retain(|sid, _| member.is_other_voter(*sid));
     }
 
     /// Returns whether `voter` has left this member's votes unanswered for [`SILENCE_FACTOR`] suspect timeouts.
-    pub fn has_stopped_answering(&self, voter: Sid, limits: &ZabLimits, now: Millis) -> bool {
+    pub(crate) fn has_stopped_answering(&self, voter: Sid, limits: &ZabLimits, now: Millis) -> bool {
         let silence_ms = limits.suspect_timeouts_ms(SILENCE_FACTOR);
         let since = self.since.get(&voter).copied().flatten();
         since.is_some_and(|since| now >= since.plus(silence_ms))

@@ -29,18 +29,18 @@ struct LateRestore {
 
 impl LeaderlessWarnings {
     /// Gives a member that has just begun to abstain time to find a leader before it logs a warning.
-    pub fn restart_abstention_timer(&mut self) {
+    pub(crate) fn restart_abstention_timer(&mut self) {
         self.abstention_warn_at = None;
     }
 
     /// Schedules a warning about `voter`, unless one about a late restore is already scheduled.
-    pub fn on_restored_late(&mut self, voter: Sid, now: Millis) {
+    pub(crate) fn on_restored_late(&mut self, voter: Sid, now: Millis) {
         let warn_at = now.plus(WARN_AFTER_MS);
         self.late_restore.get_or_insert(LateRestore { voter, warn_at });
     }
 
     /// Records the survivors that were recovered separately. A new rivalry is reported without delay.
-    pub fn note_rivals(&mut self, rivals: Option<(Sid, Sid)>, now: Millis) {
+    pub(crate) fn note_rivals(&mut self, rivals: Option<(Sid, Sid)>, now: Millis) {
         if self.rivals.is_none() && rivals.is_some() {
             self.abstention_warn_at = Some(now);
         }
@@ -48,7 +48,7 @@ impl LeaderlessWarnings {
     }
 
     /// Logs the warnings that are due.
-    pub fn on_tick_while_looking(&mut self, abstention: Option<Abstention>, now: Millis, out: &mut Outbox) {
+    pub(crate) fn on_tick_while_looking(&mut self, abstention: Option<Abstention>, now: Millis, out: &mut Outbox) {
         if let Some(late) = &mut self.late_restore
             && now >= late.warn_at
         {
@@ -72,7 +72,7 @@ impl LeaderlessWarnings {
     }
 
     /// Cancels the warning about a late restore. The timer for an abstention keeps running.
-    pub fn on_tick_outside_election(&mut self, now: Millis) {
+    pub(crate) fn on_tick_outside_election(&mut self, now: Millis) {
         self.late_restore = None;
         self.ensure_abstention_timer(now);
     }

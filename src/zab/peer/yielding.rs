@@ -83,12 +83,12 @@ enum State {
 
 impl Yielding {
     /// Returns whether this member yields in the current election.
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         matches!(self.state, State::Until(_))
     }
 
     /// Records a term as leader that did not begin.
-    pub fn on_failed_term(&mut self, cause: FailureCause) {
+    pub(crate) fn on_failed_term(&mut self, cause: FailureCause) {
         self.failed_terms = self.failed_terms.saturating_add(1);
         self.was_unreached |= cause == FailureCause::Unreached;
         if cause == FailureCause::Unreached || self.failed_terms >= FAILED_TERMS_MAX {
@@ -97,18 +97,18 @@ impl Yielding {
     }
 
     /// Makes this member a candidate again, whether a yield is due or has begun.
-    pub fn cancel(&mut self) {
+    pub(crate) fn cancel(&mut self) {
         self.state = State::Candidate;
         self.has_followed = false;
     }
 
     /// Ends a yield and resets its backoff, because this member serves as the leader.
-    pub fn on_leading(&mut self) {
+    pub(crate) fn on_leading(&mut self) {
         *self = Yielding::default();
     }
 
     /// Ends a yield and resets its backoff, because this member serves as a learner. Call this on each tick of that term.
-    pub fn on_following(&mut self, limits: &ZabLimits, now: Millis) {
+    pub(crate) fn on_following(&mut self, limits: &ZabLimits, now: Millis) {
         // A learner connects to its leader, so its term is no evidence that others can connect to it.
         let unreached_until = if self.was_unreached {
             Some(now.plus(limits.init_ms))
@@ -123,12 +123,12 @@ impl Yielding {
     }
 
     /// Moves the end of the current yield to `end`.
-    pub fn end_at(&mut self, end: Millis) {
+    pub(crate) fn end_at(&mut self, end: Millis) {
         self.state = State::Until(end);
     }
 
     /// Ends a yield whose time is up. Returns whether there was one.
-    pub fn end_if_due(&mut self, now: Millis) -> bool {
+    pub(crate) fn end_if_due(&mut self, now: Millis) -> bool {
         let is_due = matches!(self.state, State::Until(end) if now >= end);
         if is_due {
             self.state = State::Candidate;
@@ -137,12 +137,12 @@ impl Yielding {
     }
 
     /// Makes this member yield, because another member is the better leader but could lose the election to its id.
-    pub fn begin_with_next_election(&mut self) {
+    pub(crate) fn begin_with_next_election(&mut self) {
         self.state = State::Due;
     }
 
     /// Records that this member begins a term under `winner`. Each further winner extends the yield.
-    pub fn on_elected(&mut self, winner: Sid, limits: &ZabLimits, now: Millis) {
+    pub(crate) fn on_elected(&mut self, winner: Sid, limits: &ZabLimits, now: Millis) {
         if !self.is_active() {
             return;
         }
@@ -174,14 +174,14 @@ impl Yielding {
 
     /// Extends a yield while another winner is tried. If that winner fails too, this member must still be yielding, so
     /// that a third member can win.
-    pub fn on_other_winner(&mut self) {
+    pub(crate) fn on_other_winner(&mut self) {
         if self.is_active() {
             self.state = State::Until(self.latest_end);
         }
     }
 
     /// Begins a yield that is due, and limits a yield to the time that an election may take.
-    pub fn on_election(&mut self, limits: &ZabLimits, now: Millis) {
+    pub(crate) fn on_election(&mut self, limits: &ZabLimits, now: Millis) {
         self.end_attempt(limits, now);
         // Only the first election after a term begins such a yield, so that the member can win if no other can.
         let has_lost_leader = take(&mut self.has_followed);

@@ -47,7 +47,7 @@ pub(super) struct Batch<'a, F: DiskFile, T> {
 
 impl<'a, F: DiskFile + 'a, T> Batch<'a, F, T> {
     /// Starts to write the first `len` bytes of a sealed chunk.
-    pub fn start(chunk: Chunk<F>, len: usize, tag: T) -> Self {
+    pub(crate) fn start(chunk: Chunk<F>, len: usize, tag: T) -> Self {
         let bytes = (len <= RESEND_LEN_MAX).then(|| chunk.buffer.as_ref()[..len].to_vec());
         Batch {
             extent: chunk.extent(),
@@ -63,17 +63,17 @@ impl<'a, F: DiskFile + 'a, T> Batch<'a, F, T> {
     }
 
     /// Returns which write has stored the batch, or `None` if none has yet.
-    pub fn written_by(&self) -> Option<WrittenBy> {
+    pub(crate) fn written_by(&self) -> Option<WrittenBy> {
         self.written_by
     }
 
     /// Returns whether a copy can start.
-    pub fn can_resend(&self) -> bool {
+    pub(crate) fn can_resend(&self) -> bool {
         self.bytes.is_some() && self.file.can_overlap()
     }
 
     /// Starts the copy, which must be [possible](Batch::can_resend).
-    pub fn resend(&mut self) {
+    pub(crate) fn resend(&mut self) {
         let bytes = self.bytes.take().expect("a batch has one copy");
         let mut buffer = self.file.buffer(bytes.len());
         buffer.as_mut()[..bytes.len()].copy_from_slice(&bytes);
@@ -81,7 +81,7 @@ impl<'a, F: DiskFile + 'a, T> Batch<'a, F, T> {
     }
 
     /// Polls the writes. When the first ends, returns which that was, and hands over the other. It is pending afterwards.
-    pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(WrittenBy, Option<Write<'a>>)>> {
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(WrittenBy, Option<Write<'a>>)>> {
         let (by, straggler) = if poll_slot(&mut self.original, context)?.is_ready() {
             match self.copy.take() {
                 None => (WrittenBy::OnlyWrite, None),

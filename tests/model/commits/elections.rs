@@ -9,7 +9,7 @@ use crate::members::state::Data;
 
 /// An election: `voters`, which include `leader`, promise it `epoch`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Election {
+pub(crate) struct Election {
     pub leader: u8,
     pub voters: MemberSet,
     pub epoch: u8,

@@ -66,7 +66,7 @@ impl Commits {
 }
 
 /// Acknowledges what the learner `id` has on disk, if it serves.
-pub fn acknowledge(state: &mut Ensemble, id: u8) {
+pub(crate) fn acknowledge(state: &mut Ensemble, id: u8) {
     let member = state.member(id);
     if member.serves() && member.durable > 0 {
         state.send_to_leader(id, ToLeader::Ack(member.durable));

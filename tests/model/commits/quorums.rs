@@ -9,11 +9,11 @@ use zab::electorate::Electorate;
 use crate::members::lists::{MEMBERS, MemberSet, contains, members_of, set_of};
 
 /// A member list, as the weight of each member. A member with 0 does not vote: it is an observer, or not listed.
-pub type Weights = [u8; MEMBERS as usize];
+pub(crate) type Weights = [u8; MEMBERS as usize];
 
 /// The lists that a member counts with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ListStage {
+pub(crate) enum ListStage {
     First,
     /// The first list is committed, and the second is proposed.
     Changing,
@@ -22,7 +22,7 @@ pub enum ListStage {
 
 /// The answers of the electorate in each [`ListStage`].
 #[derive(Debug)]
-pub struct Quorums {
+pub(crate) struct Quorums {
     stages: [Answers; 3],
 }
 
@@ -37,7 +37,7 @@ struct Answers {
 
 impl ListStage {
     /// Returns this stage without its proposed list.
-    pub fn committed(self) -> ListStage {
+    pub(crate) fn committed(self) -> ListStage {
         match self {
             ListStage::First | ListStage::Changing => ListStage::First,
             ListStage::Second => ListStage::Second,
@@ -45,7 +45,7 @@ impl ListStage {
     }
 
     /// Returns the stage in which the newest list of this one is committed.
-    pub fn newest(self) -> ListStage {
+    pub(crate) fn newest(self) -> ListStage {
         match self {
             ListStage::First => ListStage::First,
             ListStage::Changing | ListStage::Second => ListStage::Second,
@@ -55,7 +55,7 @@ impl ListStage {
 
 impl Quorums {
     /// Asks the electorate about every set of members.
-    pub fn new(first: Weights, second: Option<Weights>) -> Quorums {
+    pub(crate) fn new(first: Weights, second: Option<Weights>) -> Quorums {
         let second = to_config(second.unwrap_or(first), 2);
         let first = to_config(first, 1);
         let electorates = [
@@ -69,22 +69,22 @@ impl Quorums {
     }
 
     /// Returns whether `members` are a quorum of every list of `stage`.
-    pub fn is_quorum(&self, stage: ListStage, members: MemberSet) -> bool {
+    pub(crate) fn is_quorum(&self, stage: ListStage, members: MemberSet) -> bool {
         self.stages[stage as usize].is_quorum[usize::from(members)]
     }
 
     /// Returns whether `members` are a quorum of any list of `stage`.
-    pub fn may_be_quorum(&self, stage: ListStage, members: MemberSet) -> bool {
+    pub(crate) fn may_be_quorum(&self, stage: ListStage, members: MemberSet) -> bool {
         self.stages[stage as usize].may_be_quorum[usize::from(members)]
     }
 
     /// Returns the voters of all lists of `stage`.
-    pub fn voters(&self, stage: ListStage) -> MemberSet {
+    pub(crate) fn voters(&self, stage: ListStage) -> MemberSet {
         self.stages[stage as usize].voters
     }
 
     /// Returns whether the member `id` may be elected.
-    pub fn may_lead(&self, stage: ListStage, id: u8) -> bool {
+    pub(crate) fn may_lead(&self, stage: ListStage, id: u8) -> bool {
         contains(self.stages[stage as usize].candidates, id)
     }
 }
@@ -102,7 +102,7 @@ impl Answers {
 }
 
 /// Returns the set of the two members.
-pub fn pair(leader: u8, follower: u8) -> MemberSet {
+pub(crate) fn pair(leader: u8, follower: u8) -> MemberSet {
     set_of(|id| id == leader || id == follower)
 }
 

@@ -11,7 +11,7 @@ use crate::members::state::Data;
 
 /// How often each kind of step may still happen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Budget {
+pub(crate) struct Budget {
     pub proposals: u8,
     /// Connections to a leader, besides those of the voters that elect it.
     pub joins: u8,
@@ -23,7 +23,7 @@ pub struct Budget {
 
 /// A client's sync.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Request {
+pub(crate) struct Request {
     /// Distinguishes the syncs of a search.
     pub id: u8,
     /// The member of the client.
@@ -34,7 +34,7 @@ pub struct Request {
 
 /// A confirmed sync that waits at its follower.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct WaitingSync {
+pub(crate) struct WaitingSync {
     pub request: Request,
     /// What must be committed before the answer.
     pub upto: u8,
@@ -42,7 +42,7 @@ pub struct WaitingSync {
 
 /// A packet from a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum ToLearner {
+pub(crate) enum ToLearner {
     Proposal(Entry),
     NewLeader,
     /// UPTODATE, with the COMMITs that precede it.
@@ -64,7 +64,7 @@ pub enum ToLearner {
 
 /// A packet from a learner.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum ToLeader {
+pub(crate) enum ToLeader {
     AckNewLeader,
     Ack(u8),
     Pong { sync: u8 },
@@ -73,7 +73,7 @@ pub enum ToLeader {
 
 /// How far a learner has joined, in its own view or in its leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Stage {
+pub(crate) enum Stage {
     #[default]
     Unconnected,
     Copying,
@@ -84,7 +84,7 @@ pub enum Stage {
 
 /// A leader's state for one learner. It lasts until that learner connects again.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Handler {
+pub(crate) struct Handler {
     pub stage: Stage,
     pub acked: u8,
     /// The last report on this link.
@@ -94,7 +94,7 @@ pub struct Handler {
 
 /// A sync that has reached the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct HeldSync {
+pub(crate) struct HeldSync {
     pub request: Request,
     /// What must be committed before the answer.
     pub upto: u8,
@@ -104,7 +104,7 @@ pub struct HeldSync {
 
 /// A leader's state for one term.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Leader {
+pub(crate) struct Leader {
     pub is_active: bool,
     pub handlers: [Handler; MEMBERS as usize],
     /// The last report that each member was sent in this term, on any link.
@@ -114,7 +114,7 @@ pub struct Leader {
 
 /// A learner's state for one link.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Learner {
+pub(crate) struct Learner {
     pub leader: u8,
     pub stage: Stage,
     pub inbox: VecDeque<ToLearner>,
@@ -123,7 +123,7 @@ pub struct Learner {
 
 /// What a member does.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Role {
+pub(crate) enum Role {
     Looking,
     Leader(Leader),
     Learner(Learner),
@@ -131,7 +131,7 @@ pub enum Role {
 
 /// One member.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Member {
+pub(crate) struct Member {
     pub role: Role,
     pub accepted_epoch: u8,
     pub current_epoch: u8,
@@ -148,7 +148,7 @@ pub struct Member {
 
 /// All members, and what they have committed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Ensemble {
+pub(crate) struct Ensemble {
     pub members: [Member; MEMBERS as usize],
     pub budget: Budget,
     /// Whether leaders send no DURABLE, as while an observer is connected under `ringkeeper.earlyCommit=auto`.
@@ -162,19 +162,19 @@ pub struct Ensemble {
 
 impl Leader {
     /// Returns the handler of the member `id`.
-    pub fn handler(&self, id: u8) -> &Handler {
+    pub(crate) fn handler(&self, id: u8) -> &Handler {
         &self.handlers[usize::from(id)]
     }
 
     /// Returns the handler of the member `id`, for a step that changes it.
-    pub fn handler_mut(&mut self, id: u8) -> &mut Handler {
+    pub(crate) fn handler_mut(&mut self, id: u8) -> &mut Handler {
         &mut self.handlers[usize::from(id)]
     }
 }
 
 impl Learner {
     /// Returns a learner whose link is empty.
-    pub fn new(leader: u8, stage: Stage) -> Learner {
+    pub(crate) fn new(leader: u8, stage: Stage) -> Learner {
         Learner {
             leader,
             stage,
@@ -186,7 +186,7 @@ impl Learner {
 
 impl Member {
     /// Returns a member with an empty log.
-    pub fn new(role: Role, epoch: u8) -> Member {
+    pub(crate) fn new(role: Role, epoch: u8) -> Member {
         Member {
             role,
             accepted_epoch: epoch,
@@ -201,7 +201,7 @@ impl Member {
     }
 
     /// Returns this member as it is after a crash. A snapshot that it has not adopted is lost too.
-    pub fn restarted(&self) -> Member {
+    pub(crate) fn restarted(&self) -> Member {
         let kept = if self.data == Data::Intact { self.durable } else { 0 };
         Member {
             role: Role::Looking,
@@ -214,7 +214,7 @@ impl Member {
     }
 
     /// Returns its state as a leader, if it leads.
-    pub fn leader(&self) -> Option<&Leader> {
+    pub(crate) fn leader(&self) -> Option<&Leader> {
         match &self.role {
             Role::Leader(leader) => Some(leader),
             _ => None,
@@ -222,7 +222,7 @@ impl Member {
     }
 
     /// Returns its state as a learner, if it is one.
-    pub fn learner(&self) -> Option<&Learner> {
+    pub(crate) fn learner(&self) -> Option<&Learner> {
         match &self.role {
             Role::Learner(learner) => Some(learner),
             _ => None,
@@ -230,7 +230,7 @@ impl Member {
     }
 
     /// Returns whether it serves clients.
-    pub fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         match &self.role {
             Role::Looking => false,
             Role::Leader(leader) => leader.is_active,
@@ -239,12 +239,12 @@ impl Member {
     }
 
     /// Returns the current epoch and the last zxid, which an election and ACKEPOCH compare in that order.
-    pub fn vote(&self) -> (u8, Position) {
+    pub(crate) fn vote(&self) -> (u8, Position) {
         (self.current_epoch, self.log.last())
     }
 
     /// Returns the lists that it counts with.
-    pub fn lists(&self) -> ListStage {
+    pub(crate) fn lists(&self) -> ListStage {
         if self.has_second_list {
             ListStage::Second
         } else if self.log.lists().next().is_some() {
@@ -257,7 +257,7 @@ impl Member {
 
 impl Ensemble {
     /// Returns an ensemble in epoch 1, in which member 0 leads and the others follow.
-    pub fn new(budget: Budget) -> Ensemble {
+    pub(crate) fn new(budget: Budget) -> Ensemble {
         let mut leader = Leader {
             is_active: true,
             ..Leader::default()
@@ -278,17 +278,17 @@ impl Ensemble {
     }
 
     /// Returns the member with this `id`.
-    pub fn member(&self, id: u8) -> &Member {
+    pub(crate) fn member(&self, id: u8) -> &Member {
         &self.members[usize::from(id)]
     }
 
     /// Returns the member with this `id`, for a step that changes it.
-    pub fn member_mut(&mut self, id: u8) -> &mut Member {
+    pub(crate) fn member_mut(&mut self, id: u8) -> &mut Member {
         &mut self.members[usize::from(id)]
     }
 
     /// Returns the state of the member `id`, which must be a leader.
-    pub fn leader_mut(&mut self, id: u8) -> &mut Leader {
+    pub(crate) fn leader_mut(&mut self, id: u8) -> &mut Leader {
         match &mut self.member_mut(id).role {
             Role::Leader(leader) => leader,
             _ => unreachable!("member {id} leads"),
@@ -296,7 +296,7 @@ impl Ensemble {
     }
 
     /// Returns the state of the member `id`, which must be a learner.
-    pub fn learner_mut(&mut self, id: u8) -> &mut Learner {
+    pub(crate) fn learner_mut(&mut self, id: u8) -> &mut Learner {
         match &mut self.member_mut(id).role {
             Role::Learner(learner) => learner,
             _ => unreachable!("member {id} is a learner"),
@@ -304,12 +304,12 @@ impl Ensemble {
     }
 
     /// Returns the members as an election would find them.
-    pub fn restarted_members(&self) -> [Member; MEMBERS as usize] {
+    pub(crate) fn restarted_members(&self) -> [Member; MEMBERS as usize] {
         self.members.each_ref().map(Member::restarted)
     }
 
     /// Returns the leader of the member `id`, if both are still in the term in which they connected.
-    pub fn connected_leader(&self, id: u8) -> Option<u8> {
+    pub(crate) fn connected_leader(&self, id: u8) -> Option<u8> {
         let member = self.member(id);
         let leader_id = member.learner()?.leader;
         let leader = self.member(leader_id);
@@ -318,21 +318,21 @@ impl Ensemble {
     }
 
     /// Sends a packet from `leader` to the member `id`. It is lost if that member has left.
-    pub fn send_to_learner(&mut self, leader: u8, id: u8, packet: ToLearner) {
+    pub(crate) fn send_to_learner(&mut self, leader: u8, id: u8, packet: ToLearner) {
         if self.connected_leader(id) == Some(leader) {
             self.learner_mut(id).inbox.push_back(packet);
         }
     }
 
     /// Sends a packet from the member `id` to its leader. It is lost if that leader has left.
-    pub fn send_to_leader(&mut self, id: u8, packet: ToLeader) {
+    pub(crate) fn send_to_leader(&mut self, id: u8, packet: ToLeader) {
         if let Some(leader) = self.connected_leader(id) {
             self.leader_mut(leader).handler_mut(id).inbox.push_back(packet);
         }
     }
 
     /// Makes the member `id` commit its first `len` entries, unless it has done so. Its clients may then see them.
-    pub fn commit(&mut self, id: u8, len: u8) {
+    pub(crate) fn commit(&mut self, id: u8, len: u8) {
         let member = self.member_mut(id);
         member.committed = member.committed.max(len);
         let committed = member.log.prefix(member.committed);
@@ -344,7 +344,7 @@ impl Ensemble {
     }
 
     /// Commits as `commit` does, by the leader's decision. Only that makes a member list take effect.
-    pub fn commit_and_activate(&mut self, id: u8, len: u8) {
+    pub(crate) fn commit_and_activate(&mut self, id: u8, len: u8) {
         self.commit(id, len);
         let member = self.member_mut(id);
         member.has_second_list |= member.log.prefix(len).lists().next().is_some();

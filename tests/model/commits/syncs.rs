@@ -101,7 +101,7 @@ impl Commits {
 }
 
 /// Counts the answer of the member `from` to the round of the sync `id`.
-pub fn on_pong(leader: &mut Leader, from: u8, id: u8) {
+pub(crate) fn on_pong(leader: &mut Leader, from: u8, id: u8) {
     let sync = leader.syncs.iter_mut().find(|sync| sync.request.id == id);
     if let Some(members) = sync.and_then(|sync| sync.partly_confirmed_by.as_mut()) {
         *members |= 1 << from;
@@ -109,14 +109,14 @@ pub fn on_pong(leader: &mut Leader, from: u8, id: u8) {
 }
 
 /// Confirms the syncs that arrived before the entry at `len` was proposed, as in `Leader::confirm_before`.
-pub fn confirm_before(leader: &mut Leader, len: u8) {
+pub(crate) fn confirm_before(leader: &mut Leader, len: u8) {
     for sync in leader.syncs.iter_mut().filter(|sync| sync.upto < len) {
         sync.partly_confirmed_by = None;
     }
 }
 
 /// Answers the syncs that wait at the learner `id` for what it has now committed.
-pub fn complete_waiting(state: &mut Ensemble, id: u8) {
+pub(crate) fn complete_waiting(state: &mut Ensemble, id: u8) {
     let committed = state.member(id).committed;
     let waiting = &mut state.learner_mut(id).syncs;
     let ready: Vec<WaitingSync> = waiting.extract_if(.., |sync| sync.upto <= committed).collect();
@@ -126,6 +126,6 @@ pub fn complete_waiting(state: &mut Ensemble, id: u8) {
 }
 
 /// Answers a sync. The client's next read sees what its member has committed.
-pub fn answer_client(state: &mut Ensemble, request: Request) {
+pub(crate) fn answer_client(state: &mut Ensemble, request: Request) {
     state.has_answered_stale_sync |= state.member(request.member).committed < request.must_cover;
 }

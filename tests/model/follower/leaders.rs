@@ -11,19 +11,19 @@ use zab::sync::{self, SyncPlan};
 
 const RINGKEEPER_LEARNER: bool = true;
 /// The last epoch.
-pub const EPOCH_MAX: u8 = 3;
+pub(crate) const EPOCH_MAX: u8 = 3;
 /// The number of proposals of each leader.
 const PROPOSALS: u32 = 2;
 
 /// The log of each epoch's leader. Epoch 0 has an empty one.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Leaders {
+pub(crate) struct Leaders {
     logs: Arc<Vec<Vec<Zxid>>>,
 }
 
 impl Leaders {
     /// Returns every possible succession of leaders.
-    pub fn all() -> Vec<Leaders> {
+    pub(crate) fn all() -> Vec<Leaders> {
         let before_first = Leaders {
             logs: Arc::new(vec![Vec::new()]),
         };
@@ -35,18 +35,18 @@ impl Leaders {
     }
 
     /// Returns the leader's log, including its own proposals.
-    pub fn log(&self, epoch: u8) -> &[Zxid] {
+    pub(crate) fn log(&self, epoch: u8) -> &[Zxid] {
         &self.logs[usize::from(epoch)]
     }
 
     /// Returns the log with which the leader was elected.
-    pub fn history(&self, epoch: u8) -> &[Zxid] {
+    pub(crate) fn history(&self, epoch: u8) -> &[Zxid] {
         let log = self.log(epoch);
         &log[..log.len().saturating_sub(PROPOSALS as usize)]
     }
 
     /// Returns how the leader synchronizes a learner whose log ends at `last`, if it has committed `base` entries.
-    pub fn plan(&self, epoch: u8, base: usize, last: Zxid) -> SyncPlan {
+    pub(crate) fn plan(&self, epoch: u8, base: usize, last: Zxid) -> SyncPlan {
         let log = self.log(epoch);
         let mut history = History::new(Zxid::ZERO);
         for zxid in log {

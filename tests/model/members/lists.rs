@@ -12,54 +12,54 @@ use zab::config::EnsembleConfig;
 use zab::electorate::{ConfigReader, Electorate};
 
 /// The number of members, including those that are not in a list.
-pub const MEMBERS: u8 = 3;
+pub(crate) const MEMBERS: u8 = 3;
 
 /// A set of members, with one bit for each.
-pub type MemberSet = u8;
+pub(crate) type MemberSet = u8;
 
 /// The value of `voters` in a transaction that does not change the member list. It is the empty set.
-pub const ORDINARY_WRITE: MemberSet = 0;
+pub(crate) const ORDINARY_WRITE: MemberSet = 0;
 
 /// Returns whether `member` is in `set`.
-pub fn contains(set: MemberSet, member: u8) -> bool {
+pub(crate) fn contains(set: MemberSet, member: u8) -> bool {
     set & (1 << member) != 0
 }
 
 /// Returns the members of `set` in ascending order.
-pub fn members_of(set: MemberSet) -> impl Iterator<Item = u8> {
+pub(crate) fn members_of(set: MemberSet) -> impl Iterator<Item = u8> {
     (0..MEMBERS).filter(move |member| contains(set, *member))
 }
 
 /// Returns the set of the members that `is_included` accepts.
-pub fn set_of(is_included: impl Fn(u8) -> bool) -> MemberSet {
+pub(crate) fn set_of(is_included: impl Fn(u8) -> bool) -> MemberSet {
     let members = (0..MEMBERS).filter(|member| is_included(*member));
     members.map(|member| 1 << member).sum()
 }
 
 /// A zxid. Its counter is the position in the log, starting at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Position {
+pub(crate) struct Position {
     pub epoch: u8,
     pub counter: u8,
 }
 
 /// A member list. A newer list compares as greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct List {
+pub(crate) struct List {
     pub version: Position,
     pub voters: MemberSet,
 }
 
 /// The state of an [`Electorate`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Lists {
+pub(crate) struct Lists {
     pub committed: List,
     pub proposed: Option<List>,
 }
 
 /// A call of the [`Electorate`] method with the same name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Change {
+pub(crate) enum Change {
     OnLogged(List),
     OnNewLeader(List),
     Propose(Option<List>),
@@ -75,7 +75,7 @@ thread_local! {
 
 impl Lists {
     /// Returns the state in which no list is proposed.
-    pub fn only(committed: List) -> Lists {
+    pub(crate) fn only(committed: List) -> Lists {
         Lists {
             committed,
             proposed: None,
@@ -83,13 +83,13 @@ impl Lists {
     }
 
     /// Changes these lists as the real electorate would.
-    pub fn apply(&mut self, change: Change) {
+    pub(crate) fn apply(&mut self, change: Change) {
         let before = *self;
         *self = CHANGES.with_borrow_mut(|cache| *cache.entry((before, change)).or_insert_with(|| before.after(change)));
     }
 
     /// Returns whether `members` are a quorum of both lists.
-    pub fn is_quorum(self, members: MemberSet) -> bool {
+    pub(crate) fn is_quorum(self, members: MemberSet) -> bool {
         QUORUMS.with_borrow_mut(|cache| {
             let quorums = cache.entry(self).or_insert_with(|| self.quorums());
             quorums[usize::from(members)]
@@ -131,7 +131,7 @@ impl Lists {
 
 impl List {
     /// Returns whether `member` is a voter of this list.
-    pub fn contains(self, member: u8) -> bool {
+    pub(crate) fn contains(self, member: u8) -> bool {
         contains(self.voters, member)
     }
 

@@ -8,7 +8,7 @@ use super::log::{Entry, Log};
 
 /// What a member does.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Role {
+pub(crate) enum Role {
     Looking,
     /// Receives the history, and has not acknowledged NEWLEADER.
     Copying {
@@ -26,7 +26,7 @@ pub enum Role {
 
 /// Whether a member has the data that it has acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Data {
+pub(crate) enum Data {
     Intact,
     /// It has lost its log, but has its epochs and its stored list.
     Damaged,
@@ -37,7 +37,7 @@ pub enum Data {
 /// The ensemble to which a member's data belongs, which stands for the ensemble id. It has no meaning while the member
 /// is wiped.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Origin {
+pub(crate) enum Origin {
     Original,
     /// `recover` has run on the member, and the member has not been elected since. Its next election founds the
     /// recovered ensemble.
@@ -47,14 +47,14 @@ pub enum Origin {
 
 /// The longest history that a leader has committed in each ensemble. Only the properties depend on them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Histories {
+pub(crate) struct Histories {
     pub original: Log,
     pub recovered: Log,
 }
 
 /// One member. Only `role` and `lists` are lost in a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Member {
+pub(crate) struct Member {
     pub role: Role,
     pub lists: Lists,
     pub accepted_epoch: u8,
@@ -69,7 +69,7 @@ pub struct Member {
 
 /// All members, and what they have committed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Ensemble {
+pub(crate) struct Ensemble {
     pub members: [Member; MEMBERS as usize],
     pub histories: Histories,
     /// Whether `recover` has run.
@@ -78,7 +78,7 @@ pub struct Ensemble {
 
 impl Member {
     /// Returns a member that starts for the first time, with the list of its configuration file.
-    pub fn new(configured: List) -> Member {
+    pub(crate) fn new(configured: List) -> Member {
         Member {
             role: Role::Looking,
             lists: Lists::only(configured),
@@ -92,22 +92,22 @@ impl Member {
     }
 
     /// Returns the current epoch and the last zxid, which an election and ACKEPOCH compare in that order.
-    pub fn vote(&self) -> (u8, Position) {
+    pub(crate) fn vote(&self) -> (u8, Position) {
         (self.current_epoch, self.log.last())
     }
 
     /// Returns whether this member may accept `leader`, as far as their ensemble ids are concerned.
-    pub fn shares_ensemble_with(&self, leader: &Member) -> bool {
+    pub(crate) fn shares_ensemble_with(&self, leader: &Member) -> bool {
         self.data == Data::Wiped || self.origin == leader.origin
     }
 
     /// Returns whether this member is a leader, elected or active.
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         matches!(self.role, Role::Elected | Role::Active { .. })
     }
 
     /// Returns the leader of this member, if it is a learner.
-    pub fn leader(&self) -> Option<u8> {
+    pub(crate) fn leader(&self) -> Option<u8> {
         if let Role::Copying { leader } | Role::Following { leader } = self.role {
             Some(leader)
         } else {
@@ -116,7 +116,7 @@ impl Member {
     }
 
     /// Returns the history that this leader sends before NEWLEADER.
-    pub fn base(&self) -> Log {
+    pub(crate) fn base(&self) -> Log {
         if let Role::Active { committed } = self.role {
             self.log.prefix(committed)
         } else {
@@ -125,7 +125,7 @@ impl Member {
     }
 
     /// Logs an entry. The committed list is stored before a later one is logged.
-    pub fn append(&mut self, entry: Entry) {
+    pub(crate) fn append(&mut self, entry: Entry) {
         self.log.push(entry);
         if let Some(list) = self.log.list_at(self.log.len() - 1) {
             self.lists.apply(Change::OnLogged(list));
@@ -134,13 +134,13 @@ impl Member {
     }
 
     /// Handles DIFF or TRUNC.
-    pub fn truncate(&mut self, leader: &Member) {
+    pub(crate) fn truncate(&mut self, leader: &Member) {
         self.log = self.log.prefix(self.log.common_len(&leader.base()));
         self.lists.apply(Change::Truncate(self.log.last()));
     }
 
     /// Handles SNAP and NEWLEADER, which take effect together.
-    pub fn adopt_snapshot(&mut self, leader: &Member) {
+    pub(crate) fn adopt_snapshot(&mut self, leader: &Member) {
         self.log = leader.base();
         self.data = Data::Intact;
         self.lists.apply(Change::Propose(None));
@@ -149,7 +149,7 @@ impl Member {
     }
 
     /// Handles NEWLEADER.
-    pub fn adopt_epoch(&mut self, leader: &Member) {
+    pub(crate) fn adopt_epoch(&mut self, leader: &Member) {
         let list = match leader.lists.proposed {
             Some(proposed) if leader.role == Role::Elected => proposed,
             _ => leader.lists.committed,
@@ -160,7 +160,7 @@ impl Member {
     }
 
     /// Handles UPTODATE or COMMITANDACTIVATE from an active leader.
-    pub fn activate_list(&mut self, leader: &Member) {
+    pub(crate) fn activate_list(&mut self, leader: &Member) {
         let epoch_start = Position {
             epoch: leader.current_epoch,
             counter: 0,
@@ -170,7 +170,7 @@ impl Member {
     }
 
     /// Rebuilds the lists at startup, from the one that is known to be committed and the last one in the data.
-    pub fn load_lists(&mut self, committed: List) {
+    pub(crate) fn load_lists(&mut self, committed: List) {
         self.lists = Lists::only(committed);
         self.lists.apply(Change::Propose(self.log.lists().next()));
     }
@@ -178,17 +178,17 @@ impl Member {
 
 impl Ensemble {
     /// Returns the member with this `id`.
-    pub fn member(&self, id: u8) -> &Member {
+    pub(crate) fn member(&self, id: u8) -> &Member {
         &self.members[usize::from(id)]
     }
 
     /// Returns the member with this `id`, for a step that changes it.
-    pub fn member_mut(&mut self, id: u8) -> &mut Member {
+    pub(crate) fn member_mut(&mut self, id: u8) -> &mut Member {
         &mut self.members[usize::from(id)]
     }
 
     /// Returns what the ensemble of `member` has committed.
-    pub fn history_of(&self, member: &Member) -> &Log {
+    pub(crate) fn history_of(&self, member: &Member) -> &Log {
         match member.origin {
             Origin::Original => &self.histories.original,
             Origin::Seed | Origin::Recovered => &self.histories.recovered,
@@ -196,13 +196,13 @@ impl Ensemble {
     }
 
     /// Returns `leader` and those of its followers that have at least `len` entries.
-    pub fn holders(&self, leader: u8, len: u8) -> MemberSet {
+    pub(crate) fn holders(&self, leader: u8, len: u8) -> MemberSet {
         let holds = |member: &Member| member.role == Role::Following { leader } && member.log.len() >= len;
         set_of(|id| id == leader || holds(self.member(id)))
     }
 
     /// Ends the term of a member, and those of its learners. Returns that member.
-    pub fn end_term(&mut self, id: u8) -> &mut Member {
+    pub(crate) fn end_term(&mut self, id: u8) -> &mut Member {
         for learner in self.members.iter_mut().filter(|member| member.leader() == Some(id)) {
             learner.role = Role::Looking;
         }
@@ -212,7 +212,7 @@ impl Ensemble {
     }
 
     /// Makes `leader` commit its first `len` entries.
-    pub fn commit(&mut self, leader: u8, len: u8) {
+    pub(crate) fn commit(&mut self, leader: u8, len: u8) {
         let member = self.member_mut(leader);
         member.role = Role::Active { committed: len };
         let leader = *member;

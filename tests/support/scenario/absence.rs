@@ -22,7 +22,7 @@ const LONG_WRITES: usize = 1_200;
 const STOPPED_FOR: Duration = Duration::from_secs(5);
 
 /// Kills a follower briefly, and then wipes it.
-pub fn short(run: &Run) {
+pub(crate) fn short(run: &Run) {
     // Make the leader keep every transaction in memory, so that it has all that a killed follower lacks.
     let mut ensemble = run.start(Settings::new().line("commitLogCount", 1_000_000));
     with_each_leader(&mut ensemble, run, Guarantees::STRICT, |ensemble, load, follower| {
@@ -32,14 +32,14 @@ pub fn short(run: &Run) {
 }
 
 /// Kills a follower for longer than the leader's in-memory history covers. The leader takes snapshots meanwhile.
-pub fn long(run: &Run) {
+pub(crate) fn long(run: &Run) {
     let settings = Settings::new().line("snapCount", 300).line("commitLogCount", 500);
     let mut ensemble = run.start(settings);
     with_each_leader(&mut ensemble, run, Guarantees::STRICT, kill_for_long);
 }
 
 /// Stops a follower until the others consider it failed, and resumes it. Then does the same to the leader.
-pub fn stopped(run: &Run) {
+pub(crate) fn stopped(run: &Run) {
     let mut ensemble = run.start(Settings::new());
     with_each_leader(&mut ensemble, run, Guarantees::default(), |ensemble, load, follower| {
         let step = StepTimer::begin("a stopped follower");

@@ -23,7 +23,7 @@ const FROZEN_FOR: Duration = Duration::from_millis(150);
 const THAWED_FOR: Duration = Duration::from_millis(10);
 
 /// Stalls a follower's disk and then the leader's, and finally slows the leader's disk down.
-pub fn run(run: &Run) {
+pub(crate) fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new().disks_that_stall());
     let load = start_load(&ensemble, run);
 

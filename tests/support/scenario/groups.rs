@@ -12,7 +12,7 @@ use crate::history::check::Guarantees;
 const WRITES: usize = 50;
 
 /// Kills three sets of voters in turn, and checks each time whether the rest is a quorum.
-pub fn run(run: &Run) {
+pub(crate) fn run(run: &Run) {
     let voters = run.kinds.len() - run.observers;
     assert!(voters >= 3, "three groups need three voters");
     let mut ensemble = run.start(three_groups(voters));

@@ -91,7 +91,7 @@ const CUTS: [Cut; 7] = [
 ];
 
 /// Applies and heals every cut. It needs at least three members.
-pub fn run(run: &Run) {
+pub(crate) fn run(run: &Run) {
     run.on_network(|run, network| {
         let mut ensemble = run.start(Settings::new());
         let load = start_load(&ensemble, run);

@@ -41,7 +41,7 @@ impl Change<'_> {
 }
 
 /// Removes each voter in turn, and adds it again without data.
-pub fn run(run: &Run) {
+pub(crate) fn run(run: &Run) {
     let settings = Settings::new().line("reconfigEnabled", true).line("skipACL", "yes");
     let mut ensemble = run.start(settings);
     let load = start_load(&ensemble, run);

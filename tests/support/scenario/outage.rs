@@ -20,7 +20,7 @@ const LARGE_VALUES: usize = 6;
 const LARGE_VALUE_LEN: usize = 900_000;
 
 /// Crashes all members but an absent one, lets that one catch up by snapshot, and then crashes all members.
-pub fn run(run: &Run) {
+pub(crate) fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new().line("snapCount", 100));
     let load = start_load(&ensemble, run);
     load.wait_for_writes(WRITES);

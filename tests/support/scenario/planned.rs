@@ -20,7 +20,7 @@ const RINGKEEPER_INITIAL_COUNTER: u64 = 0xefff_ff00;
 const JAVA_INITIAL_COUNTER: u64 = 0xffff_ff00;
 
 /// Sends SIGTERM to successive leaders.
-pub fn stopped(run: &Run) {
+pub(crate) fn stopped(run: &Run) {
     // Use a long failure timeout, so that a stall on a busy machine cannot prevent the handover.
     let mut ensemble = run.start(Settings::new().line("ringkeeper.suspectAfterMs", 60_000));
     let load = start_load(&ensemble, run);
@@ -65,7 +65,7 @@ fn assert_survives(ensemble: &Ensemble, mut session: Session) {
 }
 
 /// Starts each epoch near the end of its counter range, so that successive leaders exhaust it.
-pub fn epoch_ends(run: &Run) {
+pub(crate) fn epoch_ends(run: &Run) {
     let first_ringkeeper = run.kinds.iter().position(|kind| !kind.is_java());
     let initial_counter = match first_ringkeeper {
         Some(_) => RINGKEEPER_INITIAL_COUNTER,

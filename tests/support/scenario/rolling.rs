@@ -17,7 +17,7 @@ const WRITES: usize = 50;
 const PASSWORDS: &str = "ringkeeper.sessionPasswords";
 
 /// Replaces every member with the kind `run.other`, and then with its original kind.
-pub fn run(run: &Run) {
+pub(crate) fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new());
     let mut held = ensemble.session(0);
     held.create("/held", b"", create_mode::EPHEMERAL)

@@ -11,7 +11,7 @@ use crate::wire::{ANY_VERSION, NODE_DELETED, code, create_mode};
 const WRITES: usize = 100;
 
 /// Checks a healthy ensemble, and then kills and restarts its leader under load.
-pub fn run(run: &Run) {
+pub(crate) fn run(run: &Run) {
     let step = StepTimer::begin("start");
     let mut ensemble = run.start(Settings::new());
     drop(step);

@@ -25,7 +25,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The followers are killed before they read the proposal, so only the leader has the write. Each voter is the leader
 /// twice: once it rejoins an ensemble that has had no writes since, and once an ensemble that has.
-pub fn run(run: &Run) {
+pub(crate) fn run(run: &Run) {
     let mut ensemble = run.start(settings());
     for leader in 0..ensemble.voters() {
         for has_writes_between in [false, true] {
@@ -63,7 +63,7 @@ fn lose_a_write(ensemble: &mut Ensemble, run: &Run, leader: usize, has_writes_be
 }
 
 /// The followers resume and may read the proposal from their sockets. The write must end up on all members or on none.
-pub fn undecided(run: &Run) {
+pub(crate) fn undecided(run: &Run) {
     let mut ensemble = run.start(settings());
     for leader in 0..ensemble.voters() {
         println!("  member {leader} leads");

@@ -82,7 +82,7 @@ fn format_percentiles(times: &Percentiles) -> String {
 
 impl TuneReport {
     /// Returns the number of problems found. Advice that the kernel is too old for the preferred driver is not counted.
-    pub fn problem_count(&self) -> usize {
+    pub(crate) fn problem_count(&self) -> usize {
         let is_problem =
             |finding: &&Finding| finding.subject != FindingSubject::Kernel || finding.severity != Severity::Advice;
         self.unmet.iter().filter(is_problem).count() + self.faults().count()

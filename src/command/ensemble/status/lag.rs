@@ -40,7 +40,7 @@ impl Baseline {
     }
 
     /// Returns how many transactions `server` lacks, or `None` if it is in an older epoch or does not serve.
-    pub fn lag_of(self, server: &ServerStats) -> Option<u64> {
+    pub(crate) fn lag_of(self, server: &ServerStats) -> Option<u64> {
         let Baseline(newest) = self;
         let zxid = Zxid::from_u64(server.zxid);
         if server.mode.is_empty() || zxid.epoch() < newest.epoch() {

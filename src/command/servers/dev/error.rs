@@ -36,7 +36,7 @@ pub(super) enum DevError {
 impl DevError {
     /// Returns whether a start on other ports may succeed. A server whose port is taken exits with
     /// [`Exit::Unexpected`], whereas an invalid setting and an unusable directory have their own exit codes.
-    pub fn may_be_port_conflict(&self) -> bool {
+    pub(crate) fn may_be_port_conflict(&self) -> bool {
         let DevError::Exited { status, .. } = self else {
             return false;
         };

@@ -95,7 +95,7 @@ impl Member {
     }
 
     /// Returns the exit status, once, if the process has ended.
-    pub fn take_exit(&mut self) -> Option<ExitStatus> {
+    pub(crate) fn take_exit(&mut self) -> Option<ExitStatus> {
         let Ok(Some(status)) = self.process.as_mut()?.try_wait() else {
             return None;
         };
@@ -104,7 +104,7 @@ impl Member {
     }
 
     /// Returns what the member has logged about its `-D` options, such as that one has no effect.
-    pub fn define_warnings(&self) -> Vec<String> {
+    pub(crate) fn define_warnings(&self) -> Vec<String> {
         let log = fs::read_to_string(self.directory.join(LOG_FILE)).unwrap_or_default();
         let warning = |define: &String| {
             let name = define.split('=').next()?;

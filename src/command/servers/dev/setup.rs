@@ -127,7 +127,7 @@ impl Setup {
 
     /// Lets every client write `/zookeeper/config`, which `reconfig` and similar commands require. Unlike `skipACL`,
     /// this leaves all other ACLs in effect.
-    pub fn allow_changes(&self) -> Result<(), DevError> {
+    pub(crate) fn allow_changes(&self) -> Result<(), DevError> {
         let allow = async {
             let config = Config::new(&self.connect_string())?.credentials("digest", &self.credentials);
             let client = Client::connect(config).await?;

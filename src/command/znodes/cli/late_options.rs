@@ -10,7 +10,7 @@ use cli::operations::{COMMANDS, expects_value};
 
 /// Returns the program's arguments, with the options of `cli` moved directly after the word `cli`. Arguments of other
 /// subcommands are returned unchanged.
-pub fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<OsString> {
+pub(crate) fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<OsString> {
     let Some(cli) = definition.find_subcommand("cli") else {
         return arguments;
     };

@@ -18,16 +18,16 @@ use std::ops::Range;
 use minijinja::machinery::ast::{BinOp, BinOpKind, Call, CallArg, Expr, Filter, Macro, Stmt, UnaryOpKind};
 
 /// The filter that fails if its input is undefined or too large. Its argument is an index into [`Checked::names`].
-pub const REQUIRED: &str = "__required";
+pub(crate) const REQUIRED: &str = "__required";
 /// The filter that evaluates a comparison. Its input alternates between operands and the names of tests, as in `(a,
 /// "<", b)`. The name of a test is the operator without spaces, so `not in` becomes `notin`.
-pub const COMPARE: &str = "__compare";
+pub(crate) const COMPARE: &str = "__compare";
 /// The functions that a template can call.
-pub const FUNCTIONS: [&str; 4] = ["dict", "discover", "namespace", "range"];
+pub(crate) const FUNCTIONS: [&str; 4] = ["dict", "discover", "namespace", "range"];
 /// What is appended to the name of a function.
-pub const FUNCTION_SUFFIX: &str = "__";
+pub(crate) const FUNCTION_SUFFIX: &str = "__";
 /// The variable that holds all settings by their full keys.
-pub const ALL_SETTINGS: &str = "settings";
+pub(crate) const ALL_SETTINGS: &str = "settings";
 /// The tests that ask what a value is, and so accept one that is missing.
 const TYPE_TESTS: [&str; 8] = [
     "defined",

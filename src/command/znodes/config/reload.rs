@@ -88,7 +88,7 @@ impl<'a> Reload<'a> {
     }
 
     /// Runs the command if it is due. A failure is reported and schedules a retry, unless a signal has arrived.
-    pub async fn run_with_retry(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
+    pub(crate) async fn run_with_retry(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
         let problem = match self.attempt(job).await {
             Err(problem) if !job.is_signalled() => problem.text,
             outcome => return outcome,

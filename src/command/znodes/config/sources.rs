@@ -82,7 +82,7 @@ impl Sources {
     ///
     /// Servers send no event for a znode that is set after it has become unreadable. A cache may therefore have only
     /// part of a transaction.
-    pub async fn replace_outdated(&mut self, keys: &BTreeSet<String>) -> Result<bool, ClientError> {
+    pub(crate) async fn replace_outdated(&mut self, keys: &BTreeSet<String>) -> Result<bool, ClientError> {
         let mut has_replaced = false;
         for (root, cache) in &mut self.roots {
             if is_outdated(&self.client, root, cache, keys).await? {
@@ -103,7 +103,7 @@ impl Sources {
     }
 
     /// Stops following the services that are no longer used.
-    pub fn retain_services(&mut self, is_used: impl Fn(&str) -> bool) {
+    pub(crate) fn retain_services(&mut self, is_used: impl Fn(&str) -> bool) {
         self.services.retain(|path, _| is_used(path));
     }
 

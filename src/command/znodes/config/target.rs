@@ -235,7 +235,7 @@ impl Staged<'_> {
 
 impl NewFile {
     /// Warns if the existing file at `path` has other attributes than these.
-    pub fn warn_if_ignored(&self, path: &Path, old: &Metadata) {
+    pub(crate) fn warn_if_ignored(&self, path: &Path, old: &Metadata) {
         let differs = |wanted: Option<u32>, actual| wanted.is_some_and(|wanted| wanted != actual);
         if differs(self.mode, old.mode() & MODE_MAX) {
             errln!(

@@ -24,7 +24,7 @@ use super::variables::{self, UsedKeys};
 const STARTS_AS_TEXT: bool = false;
 /// The stack that [`render`] needs. The engine recurses over expressions, `elif` branches and nested values, and the
 /// limits below bound their depth. Only the pages that it touches use memory.
-pub const STACK_LEN: usize = 256 << 20;
+pub(crate) const STACK_LEN: usize = 256 << 20;
 /// The limit on the tokens in one tag, and on the `elif` branches in a template.
 const TOKENS_MAX: usize = 2_000;
 /// The limit on work. A step is one instruction or 64 bytes of data, so it also limits memory to about 128 MB.
@@ -40,7 +40,7 @@ const INDENT_MAX: usize = 100;
 const PRETTY_INDENT: usize = 4;
 
 /// How many different services one template may discover.
-pub const SERVICES_MAX: usize = 1_000;
+pub(crate) const SERVICES_MAX: usize = 1_000;
 
 /// Why a template cannot be rendered.
 #[derive(Debug, thiserror::Error)]

@@ -182,7 +182,7 @@ pub(super) struct Needs {
 
 impl Needs {
     /// Returns what a member must offer to take the session at all.
-    pub fn to_move(portable: &Portable, requests: &Requests, extensions: Extensions) -> Needs {
+    pub(crate) fn to_move(portable: &Portable, requests: &Requests, extensions: Extensions) -> Needs {
         Needs {
             history: needs_history(portable, requests),
             client_address: portable.has_client_address,
@@ -191,7 +191,7 @@ impl Needs {
     }
 
     /// Returns whether `member` offers everything that the session needs.
-    pub fn are_met_by(self, member: &Member) -> bool {
+    pub(crate) fn are_met_by(self, member: &Member) -> bool {
         let lacks_history = self.history && !member.replays;
         let lacks_port = self.client_address && member.proxy_protocol_port.is_none();
         !lacks_history && !lacks_port && member.extensions >= self.extensions

@@ -36,7 +36,7 @@ const RETRY_PAUSE_MAX_MS: i64 = 200;
 const NEVER: Millis = Millis::new(i64::MAX);
 
 /// A move in progress.
-pub struct Move {
+pub(crate) struct Move {
     cause: MoveCause,
     began: Millis,
     /// When the current attempt began.
@@ -99,7 +99,7 @@ impl Move {
     }
 
     /// Returns when the next attempt starts, if the move is pausing.
-    pub fn retry_at(&self) -> Option<Millis> {
+    pub(crate) fn retry_at(&self) -> Option<Millis> {
         if let Step::Pausing { until } = self.step {
             Some(until)
         } else {

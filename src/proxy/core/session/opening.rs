@@ -12,7 +12,7 @@ use crate::core::portable::Portable;
 use crate::core::{CloseReason, Context};
 
 /// A handshake that no member has answered yet.
-pub struct Opening {
+pub(crate) struct Opening {
     handshake: Vec<u8>,
     last_zxid_seen: i64,
     /// Whether the client expects the read-only flag in the response.

@@ -55,7 +55,7 @@ impl<C> WaitingConnections<C> {
     }
 
     /// Counts one [`CHECK_INTERVAL`] of waiting.
-    pub fn count_check(&mut self) {
+    pub(crate) fn count_check(&mut self) {
         self.checks += 1;
     }
 

@@ -41,19 +41,19 @@ impl Outlook {
     }
 
     /// Whether the oldest snapshot must go, however few remain.
-    pub fn needs_removal(&self) -> bool {
+    pub(crate) fn needs_removal(&self) -> bool {
         self.helps_log() || self.helps_snapshot()
     }
 
     /// Whether a snapshot that would free log should wait until the log needs the space, because it would displace a
     /// retained one.
-    pub fn should_postpone_snapshot(&self) -> bool {
+    pub(crate) fn should_postpone_snapshot(&self) -> bool {
         !self.is_log_waiting() && self.removal_makes_snapshot_fit()
     }
 
     /// Whether the reserve lacks at most the segment that is being written, and the log needs no other yet. By the time
     /// that it does, a snapshot can replace that segment.
-    pub fn current_segment_covers_reserve(&self) -> bool {
+    pub(crate) fn current_segment_covers_reserve(&self) -> bool {
         let later = self.after_removal.without(Removable {
             snapshot_bytes: 0,
             log_bytes: self.now.segment_bytes,

@@ -47,18 +47,18 @@ enum FindingKind {
 
 impl Quota {
     /// Whether the reported free space may be too high.
-    pub fn is_suspected(&self) -> bool {
+    pub(crate) fn is_suspected(&self) -> bool {
         self.is_suspected.get()
     }
 
     /// Whether only another allocation can show that there is space again.
-    pub fn is_guess(&self) -> bool {
+    pub(crate) fn is_guess(&self) -> bool {
         let finding = self.finding.get();
         finding.is_some_and(|finding| matches!(finding.kind, FindingKind::Guess(_)))
     }
 
     /// Returns the part of `reported_bytes` that is known to be unusable.
-    pub fn unusable_bytes(&self, reported_bytes: u64) -> u64 {
+    pub(crate) fn unusable_bytes(&self, reported_bytes: u64) -> u64 {
         match self.finding.get() {
             Some(finding) if finding.kind == FindingKind::LowerBound => 0,
             _ => self.unconfirmed_bytes(reported_bytes),
@@ -66,7 +66,7 @@ impl Quota {
     }
 
     /// Returns the part of `reported_bytes` that may be unusable.
-    pub fn unconfirmed_bytes(&self, reported_bytes: u64) -> u64 {
+    pub(crate) fn unconfirmed_bytes(&self, reported_bytes: u64) -> u64 {
         let Some(finding) = self.finding.get() else { return 0 };
         let highest_report_bytes = match finding.kind {
             // Without a measurement, only the reports can show that files were removed.

@@ -63,45 +63,45 @@ impl Survey {
     }
 
     /// Whether a snapshot of the present data still fits after the next segment.
-    pub fn fits_segment_and_snapshot(&self) -> bool {
+    pub(crate) fn fits_segment_and_snapshot(&self) -> bool {
         self.log_volume.bytes >= self.bytes_for_segment_and_snapshot()
     }
 
     /// Whether the rest of the next snapshot fits, going by its estimated size.
-    pub fn fits_snapshot(&self) -> bool {
+    pub(crate) fn fits_snapshot(&self) -> bool {
         self.free_for_snapshots() >= self.snapshot_bytes
     }
 
     /// Whether the next snapshot fits even if it is larger than estimated, and the log can continue meanwhile.
-    pub fn fits_snapshot_safely(&self) -> bool {
+    pub(crate) fn fits_snapshot_safely(&self) -> bool {
         let margin_bytes = self.snapshot_bytes / ESTIMATE_MARGIN_DIVISOR;
         let floor_bytes = if self.shares_volume() { self.log_floor_bytes } else { 0 };
         self.free_for_snapshots() >= self.snapshot_bytes + margin_bytes + floor_bytes
     }
 
     /// Whether the log has the space that it needs in addition to its segments. It refuses writes otherwise.
-    pub fn has_log_floor(&self) -> bool {
+    pub(crate) fn has_log_floor(&self) -> bool {
         self.log_volume.bytes >= self.log_floor_bytes
     }
 
     /// Whether the log can have its next segment, and write to it.
-    pub fn fits_segment(&self) -> bool {
+    pub(crate) fn fits_segment(&self) -> bool {
         self.log_volume.bytes >= self.log_floor_bytes + self.next_segment_bytes
     }
 
     /// Whether a snapshot should begin, unless old ones can be removed instead.
-    pub fn is_tight(&self) -> bool {
+    pub(crate) fn is_tight(&self) -> bool {
         self.log_volume.bytes < self.ample_bytes() + self.next_segment_bytes
     }
 
     /// Whether the files that no setting retains must go.
-    pub fn must_trim(&self) -> bool {
+    pub(crate) fn must_trim(&self) -> bool {
         let log_wants = self.log_reserve() + self.next_segment_bytes + TRIM_SEGMENTS * self.segment_bytes;
         self.log_volume.bytes < log_wants || self.lacks_snapshot_reserve()
     }
 
     /// Whether the snapshots' own volume has less than the reserve.
-    pub fn lacks_snapshot_reserve(&self) -> bool {
+    pub(crate) fn lacks_snapshot_reserve(&self) -> bool {
         self.snapshot_volume_bytes.is_some_and(|free| free < self.reserve())
     }
 
@@ -112,7 +112,7 @@ impl Survey {
     }
 
     /// Returns how much the log can grow after its next segment, and still leave room for a snapshot.
-    pub fn log_bytes_max(&self) -> u64 {
+    pub(crate) fn log_bytes_max(&self) -> u64 {
         let needed_bytes = self.bytes_for_segment_and_snapshot();
         self.log_volume.bytes.saturating_sub(needed_bytes)
     }
@@ -129,7 +129,7 @@ impl Survey {
     }
 
     /// Returns the free space for snapshots.
-    pub fn free_for_snapshots(&self) -> u64 {
+    pub(crate) fn free_for_snapshots(&self) -> u64 {
         self.snapshot_volume_bytes.unwrap_or(self.log_volume.bytes)
     }
 
@@ -137,7 +137,7 @@ impl Survey {
     ///
     /// Returns false if the data is too large for such a snapshot ever to fit. Keeping the space would then be useless,
     /// and the log needs it so that clients can still delete znodes.
-    pub fn would_displace_snapshot(&self) -> bool {
+    pub(crate) fn would_displace_snapshot(&self) -> bool {
         let data_bytes_max = self.log_volume.total_bytes / 100 * DATA_PERCENT_MAX;
         let can_ever_fit = self.snapshot_bytes <= self.log_volume.bytes.max(data_bytes_max);
         self.shares_volume() && can_ever_fit && !self.has_room()
@@ -145,7 +145,7 @@ impl Survey {
 
     /// Whether there is room for either the next segment or a snapshot, and that snapshot is much smaller than the
     /// `log_bytes` that it would replace.
-    pub fn would_displace_useful_snapshot(&self, log_bytes: u64) -> bool {
+    pub(crate) fn would_displace_useful_snapshot(&self, log_bytes: u64) -> bool {
         let fits_either = self.fits_segment() && self.fits_snapshot();
         let is_useful = log_bytes >= LOG_PER_SNAPSHOT_MIN * self.snapshot_bytes;
         fits_either && !self.fits_segment_and_snapshot() && is_useful
@@ -157,7 +157,7 @@ impl Survey {
     }
 
     /// Whether at least a segment's worth of space has been freed since `earlier`.
-    pub fn has_more_than(&self, earlier: &Survey) -> bool {
+    pub(crate) fn has_more_than(&self, earlier: &Survey) -> bool {
         self.log_volume.bytes.saturating_sub(earlier.log_volume.bytes) >= self.segment_bytes
     }
 

@@ -79,23 +79,23 @@ impl<H: Host> Surveyor<H> {
     }
 
     /// Makes the next survey measure the quotas again, if there are any.
-    pub fn expire_quotas(&self) {
+    pub(crate) fn expire_quotas(&self) {
         self.log_quota.expire();
         self.snapshot_quota.expire();
     }
 
     /// Whether the log's volume may have less space than it reports.
-    pub fn suspects_quota(&self) -> bool {
+    pub(crate) fn suspects_quota(&self) -> bool {
         self.log_quota.is_suspected()
     }
 
     /// Whether the free space on the log's volume is only a guess, which the log must be allowed to test.
-    pub fn is_guessing(&self) -> bool {
+    pub(crate) fn is_guessing(&self) -> bool {
         self.log_quota.is_guess()
     }
 
     /// Returns the estimated size of a snapshot's file.
-    pub fn snapshot_len(&self) -> u64 {
+    pub(crate) fn snapshot_len(&self) -> u64 {
         snapshots::len_estimate(&self.tree.borrow()) + FILE_OVERHEAD_BYTES
     }
 

@@ -29,7 +29,7 @@ use futures_lite::future;
 use runtime::notify::Notify;
 
 /// The longest round. It is a small part of the heartbeat interval, and long enough for hundreds of ordinary turns.
-pub const ROUND_MAX: Duration = Duration::from_millis(4);
+pub(crate) const ROUND_MAX: Duration = Duration::from_millis(4);
 /// The shortest round, which takes about as long as a fast sync.
 const ROUND_MIN: Duration = Duration::from_micros(150);
 /// A round lasts this many times as long as the non-client turns of the previous round, within [`ROUND_MIN`] and
@@ -77,7 +77,7 @@ impl ClientGate {
 
     /// Calls `turn` for clients until it returns false. The series waits in the queue only once, as the tasks of its
     /// connections would have: if the round ends, it continues first in the next. Only one task may use this.
-    pub async fn run_turns(&self, mut turn: impl FnMut() -> bool) {
+    pub(crate) async fn run_turns(&self, mut turn: impl FnMut() -> bool) {
         let mut position = None;
         poll_fn(|cx| {
             while self.admit_or_enqueue(&mut position, cx.waker()) {
@@ -93,7 +93,7 @@ impl ClientGate {
     }
 
     /// Returns how many pieces of work that take `each` may start in the rest of this round. It is at least one.
-    pub fn count_fitting(&self, each: Duration) -> usize {
+    pub(crate) fn count_fitting(&self, each: Duration) -> usize {
         let rest = self.round_length().saturating_sub(self.client_time.get());
         let fitting = rest.as_nanos().div_ceil(each.as_nanos().max(1));
         (fitting as usize).max(1)
@@ -117,7 +117,7 @@ impl ClientGate {
     }
 
     /// Starts a new round after a poll for events, whenever one is needed. Must run as a task of its own.
-    pub async fn start_rounds(self: Rc<Self>) {
+    pub(crate) async fn start_rounds(self: Rc<Self>) {
         loop {
             self.round_wanted.wait().await;
             runtime::yield_now().await;

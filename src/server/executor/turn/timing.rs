@@ -79,7 +79,7 @@ pub struct TurnTimes {
 
 impl TurnTimes {
     /// Ends the turn that began at `began`, and whose work `work` measures.
-    pub fn end_turn(&self, cause: Cause, began: Instant, work: Slice) -> Turn {
+    pub(crate) fn end_turn(&self, cause: Cause, began: Instant, work: Slice) -> Turn {
         let took = runtime::since(began);
         self.total.update(|total| total + took);
         Turn {
@@ -124,7 +124,7 @@ impl TurnTimes {
 
 impl Turn {
     /// Whether the turn is large enough for [`TurnTimes::report`].
-    pub fn is_notable(&self) -> bool {
+    pub(crate) fn is_notable(&self) -> bool {
         self.took >= RECORDED_MIN || self.work >= SLICE_UNITS
     }
 }

@@ -122,7 +122,7 @@ pub(crate) struct Pause {
 
 impl Pause {
     /// Returns since when the connection's received requests have been held back by the server's limits.
-    pub fn held_since(&self) -> Option<Instant> {
+    pub(crate) fn held_since(&self) -> Option<Instant> {
         self.held_since
     }
 
@@ -133,13 +133,13 @@ impl Pause {
 
     /// Returns whether the connection is paused until its own requests are answered or its replies are sent.
     #[inline]
-    pub fn waits_for_own_backlog(&self) -> bool {
+    pub(crate) fn waits_for_own_backlog(&self) -> bool {
         self.cause() == Some(PauseCause::OwnBacklog)
     }
 
     /// Returns whether the connection is paused until there is room for a large request.
     #[inline]
-    pub fn waits_for_memory(&self) -> bool {
+    pub(crate) fn waits_for_memory(&self) -> bool {
         self.cause() == Some(PauseCause::Memory)
     }
 
@@ -167,7 +167,7 @@ pub struct ReadPass {
 
 impl ReadPass {
     /// Records that a frame was handled. If the connection has to wait again, it starts at the back of the queue.
-    pub fn on_frame_handled(&mut self) {
+    pub(crate) fn on_frame_handled(&mut self) {
         if !self.keeps_position {
             self.position = None;
         }

@@ -156,17 +156,17 @@ impl MemoryUse {
     }
 
     /// Returns an upper bound on the memory of the unsent notifications.
-    pub fn notification_bytes(&self) -> usize {
+    pub(crate) fn notification_bytes(&self) -> usize {
         self.charge.notification_bytes
     }
 
     /// Returns how much has arrived of a large request, if one is unhandled.
-    pub fn arrived_of_large_request(&self) -> Option<usize> {
+    pub(crate) fn arrived_of_large_request(&self) -> Option<usize> {
         (self.received_bytes > BLOCK_BYTES).then_some(self.arrived_bytes)
     }
 
     /// Returns whether another block of a large request has arrived.
-    pub fn is_advancing(&self, inbox: &ReceiveBuffer) -> bool {
+    pub(crate) fn is_advancing(&self, inbox: &ReceiveBuffer) -> bool {
         inbox.bytes().len() / BLOCK_BYTES > self.arrived_bytes / BLOCK_BYTES
     }
 }

@@ -47,7 +47,7 @@ impl Credentials {
     }
 
     /// Returns whether the client has an identity of this scheme.
-    pub fn has_scheme(&self, scheme: &str) -> bool {
+    pub(crate) fn has_scheme(&self, scheme: &str) -> bool {
         self.identities.iter().any(|identity| &*identity.scheme == scheme)
     }
 
@@ -65,17 +65,17 @@ impl Credentials {
     }
 
     /// Removes all identities, including the client's address.
-    pub fn clear_identities(&mut self) {
+    pub(crate) fn clear_identities(&mut self) {
         self.identities = Arc::from([]);
     }
 
     /// Returns the state of the SASL exchange, to advance it.
-    pub fn login_mut(&mut self) -> &mut SaslState {
+    pub(crate) fn login_mut(&mut self) -> &mut SaslState {
         &mut self.login
     }
 
     /// Returns whether another thread is verifying the client's Kerberos ticket.
-    pub fn is_verifying(&self) -> bool {
+    pub(crate) fn is_verifying(&self) -> bool {
         matches!(self.login, SaslState::Verifying)
     }
 }

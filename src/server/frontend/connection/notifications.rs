@@ -22,17 +22,17 @@ pub(crate) struct Notifications {
 
 impl Notifications {
     /// Returns the bytes that were added since the last flush.
-    pub fn unflushed_bytes(&self) -> usize {
+    pub(crate) fn unflushed_bytes(&self) -> usize {
         self.unflushed_bytes
     }
 
     /// Counts `len` bytes that wait for the next flush.
-    pub fn add_unflushed(&mut self, len: usize) {
+    pub(crate) fn add_unflushed(&mut self, len: usize) {
         self.unflushed_bytes += len;
     }
 
     /// Returns the bytes that were added since the last flush, and resets that count.
-    pub fn take_unflushed(&mut self) -> usize {
+    pub(crate) fn take_unflushed(&mut self) -> usize {
         mem::take(&mut self.unflushed_bytes)
     }
 
@@ -42,12 +42,12 @@ impl Notifications {
     }
 
     /// Counts `len` bytes that were added to the connection's output.
-    pub fn add_unsent(&mut self, len: usize) {
+    pub(crate) fn add_unsent(&mut self, len: usize) {
         self.unsent_bytes += len;
     }
 
     /// Lowers the count of unsent bytes, because only `output_bytes` are left of the connection's output.
-    pub fn cap_unsent(&mut self, output_bytes: usize) {
+    pub(crate) fn cap_unsent(&mut self, output_bytes: usize) {
         self.unsent_bytes = self.unsent_bytes.min(output_bytes);
     }
 }

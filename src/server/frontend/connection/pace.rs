@@ -35,17 +35,17 @@ impl PaceMeter {
     }
 
     /// Starts the measurement again.
-    pub fn on_reply_begun(&mut self) {
+    pub(crate) fn on_reply_begun(&mut self) {
         self.unsent_checks = 0;
     }
 
     /// Records that a large reply is completely in the outbox.
-    pub fn on_reply_built(&mut self) {
+    pub(crate) fn on_reply_built(&mut self) {
         self.has_had_reply = true;
     }
 
     /// Counts a periodic check that has found unsent output.
-    pub fn on_unsent(&mut self) {
+    pub(crate) fn on_unsent(&mut self) {
         self.unsent_checks = self.unsent_checks.saturating_add(1);
     }
 }

@@ -91,7 +91,7 @@ impl HeaderReader {
 }
 
 /// Returns the port's TLS mode. It accepts plaintext only if another client port accepts that from other hosts.
-pub fn tls_mode(local: &LocalSettings) -> Option<PortTlsMode> {
+pub(crate) fn tls_mode(local: &LocalSettings) -> Option<PortTlsMode> {
     match local.tls {
         None => None,
         Some(_) if local.is_tls_only() => Some(PortTlsMode::Required),
@@ -121,7 +121,7 @@ async fn receive_header(link: &Connection, inbox: &mut ReceiveBuffer) -> Result<
 }
 
 /// Returns whether a new connection must start with a header. It must if its local port cannot be determined.
-pub fn expects_header(link: &Connection, local: &LocalSettings) -> bool {
+pub(crate) fn expects_header(link: &Connection, local: &LocalSettings) -> bool {
     let Some(proxy_port) = local.proxy_protocol.port else {
         return false;
     };

@@ -20,37 +20,37 @@ pub(crate) struct Restoration {
 
 impl Restoration {
     /// Returns whether a setWatches or resume request is unanswered.
-    pub fn has_pending(&self) -> bool {
+    pub(crate) fn has_pending(&self) -> bool {
         self.pending.is_some()
     }
 
     /// Stores the request whose watches the next slice restores.
-    pub fn put_pending(&mut self, pending: Box<PendingRewatch>) {
+    pub(crate) fn put_pending(&mut self, pending: Box<PendingRewatch>) {
         self.pending = Some(pending);
     }
 
     /// Takes the pending request for one slice of work.
-    pub fn take_pending(&mut self) -> Option<Box<PendingRewatch>> {
+    pub(crate) fn take_pending(&mut self) -> Option<Box<PendingRewatch>> {
         self.pending.take()
     }
 
     /// Returns whether a proxy has begun a resume whose last request is unanswered.
-    pub fn is_replaying(&self) -> bool {
+    pub(crate) fn is_replaying(&self) -> bool {
         self.replay.is_some()
     }
 
     /// Returns the replay in progress, and begins one if there is none.
-    pub fn replay_or_begin(&mut self) -> &mut Replay {
+    pub(crate) fn replay_or_begin(&mut self) -> &mut Replay {
         self.replay.get_or_insert_default()
     }
 
     /// Takes the replay for one slice of work. It ends unless it is put back.
-    pub fn take_replay(&mut self) -> Option<Box<Replay>> {
+    pub(crate) fn take_replay(&mut self) -> Option<Box<Replay>> {
         self.replay.take()
     }
 
     /// Puts back a replay that continues.
-    pub fn put_replay(&mut self, replay: Box<Replay>) {
+    pub(crate) fn put_replay(&mut self, replay: Box<Replay>) {
         self.replay = Some(replay);
     }
 

@@ -42,12 +42,12 @@ impl Route {
     }
 
     /// Returns the address at the other end of the TCP connection. That is `client`, unless a load balancer is between.
-    pub fn sender_address(&self, client: IpAddr) -> IpAddr {
+    pub(crate) fn sender_address(&self, client: IpAddr) -> IpAddr {
         self.sender.map_or(client, |sender| sender.address)
     }
 
     /// Returns whether a trusted sender has stated the client's address and certificate subject.
-    pub fn has_forwarded_subject(&self) -> bool {
+    pub(crate) fn has_forwarded_subject(&self) -> bool {
         self.sender.is_some_and(|sender| sender.terminates_tls)
     }
 }

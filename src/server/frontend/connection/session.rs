@@ -38,7 +38,7 @@ impl ClientSession {
     }
 
     /// Stores what the response to `handshake` depends on.
-    pub fn negotiate(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
+    pub(crate) fn negotiate(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
         self.timeout_ms = Some(timeout_ms);
         self.knows_read_only = handshake.read_only.is_some();
     }
@@ -64,7 +64,7 @@ impl ClientSession {
     }
 
     /// Returns whether a handshake has been accepted.
-    pub fn is_negotiated(&self) -> bool {
+    pub(crate) fn is_negotiated(&self) -> bool {
         self.timeout_ms.is_some()
     }
 
@@ -80,7 +80,7 @@ impl ClientSession {
 
     /// Records a touch. Returns whether it is the first in its interval, and must be reported to the replica.
     #[inline]
-    pub fn take_touch(&mut self, now: Millis, tick_time_ms: i64) -> bool {
+    pub(crate) fn take_touch(&mut self, now: Millis, tick_time_ms: i64) -> bool {
         if now < self.next_touch {
             return false;
         }

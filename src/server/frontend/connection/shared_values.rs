@@ -66,7 +66,7 @@ impl SharedValues {
     }
 
     /// Returns the length of a buffer's values that the tree has dropped.
-    pub fn dropped_bytes_of(&self, refs: &ValueRefs) -> usize {
+    pub(crate) fn dropped_bytes_of(&self, refs: &ValueRefs) -> usize {
         let values = refs.ends.iter().map(|end| &self.by_end[end]);
         let dropped = values.filter(|counted| counted.source == Source::Dropped);
         dropped.map(|counted| counted.value.len()).sum()
@@ -74,7 +74,7 @@ impl SharedValues {
 
     /// Finds out which values the tree has dropped, and which of the new ones it holds.
     #[inline]
-    pub fn compare_with(&mut self, tree: &mut LentValues) {
+    pub(crate) fn compare_with(&mut self, tree: &mut LentValues) {
         while let Some(end) = tree.pop_dropped() {
             self.reclassify(end, Source::Lent, Source::Dropped);
         }

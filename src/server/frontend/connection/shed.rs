@@ -22,7 +22,7 @@ const MOVABLE_AGE_MIN_MS: u64 = 2_000;
 const CLOSE_UNITS: u64 = 8;
 
 /// Closes a connection if the order covers it, and returns whether it did.
-pub fn close_if_covered(
+pub(crate) fn close_if_covered(
     conn: &mut Conn,
     order: ShedOrder,
     outcome: &mut ShedOutcome,

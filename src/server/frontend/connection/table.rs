@@ -68,7 +68,7 @@ impl ConnTable {
 
     /// Returns the connection that has a slot now, whatever its generation.
     #[inline]
-    pub fn in_slot(&mut self, slot: u32) -> Option<&mut Conn> {
+    pub(crate) fn in_slot(&mut self, slot: u32) -> Option<&mut Conn> {
         self.slots.get_mut(slot as usize)?.as_deref_mut()
     }
 
@@ -88,7 +88,7 @@ impl ConnTable {
     }
 
     /// Forgets a session, and returns its connection.
-    pub fn unbind(&mut self, session: SessionId) -> Option<&mut Conn> {
+    pub(crate) fn unbind(&mut self, session: SessionId) -> Option<&mut Conn> {
         let id = self.by_session.remove(&session)?;
         self.get(id)
     }

@@ -59,7 +59,7 @@ impl UnbuiltReplies {
     }
 
     /// Returns the memory of the replies, without the output that waits for them.
-    pub fn reply_bytes(&self) -> usize {
+    pub(crate) fn reply_bytes(&self) -> usize {
         let oldest_bytes = self.iter().next().map_or(0, LongReply::held_bytes);
         oldest_bytes + self.later_bytes
     }

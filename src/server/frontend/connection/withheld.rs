@@ -41,18 +41,18 @@ impl Withheld {
     }
 
     /// Makes all events due for another check, because the connection has gained an identity.
-    pub fn on_authenticated(&mut self) {
+    pub(crate) fn on_authenticated(&mut self) {
         self.due.append(&mut self.waiting);
     }
 
     /// Returns whether an event must be checked again.
     #[inline]
-    pub fn has_due(&self) -> bool {
+    pub(crate) fn has_due(&self) -> bool {
         !self.due.is_empty()
     }
 
     /// Removes the next event that must be checked again.
-    pub fn pop_due(&mut self) -> Option<(EventKind, Box<str>)> {
+    pub(crate) fn pop_due(&mut self) -> Option<(EventKind, Box<str>)> {
         let ((path, _), kind) = self.due.pop_first()?;
         self.bytes -= EVENT_BYTES + path.len() as u64;
         Some((kind, path))

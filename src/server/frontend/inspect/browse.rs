@@ -21,7 +21,7 @@ use tree::tree::Tree;
 use crate::frontend::context::Context;
 
 /// Maximum number of children returned.
-pub const CHILDREN_MAX: usize = 200;
+pub(crate) const CHILDREN_MAX: usize = 200;
 /// Maximum bytes of data returned for each child.
 const PREVIEW_LEN_MAX: usize = 4096;
 /// The length of the number at the end of a sequential znode's name.

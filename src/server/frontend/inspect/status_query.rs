@@ -29,7 +29,7 @@ use crate::frontend::context::Context;
 use crate::mailbox::messages::{ConnId, ToReplica};
 
 /// How long a query waits for its parts. A responsive frontend should need less than 1% of this time.
-pub const STATUS_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const STATUS_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most requests that wait in one lane. Further ones are refused.
 pub(crate) const WAITING_MAX: usize = 1024;
@@ -163,7 +163,7 @@ impl StatusQueries {
     }
 
     /// Adds a part, unless its query has timed out. Returns the query if it is now complete.
-    pub fn on_part(&mut self, id: StatusQueryId, mut part: RoleStatus) -> Option<(Requester, StatusQuery)> {
+    pub(crate) fn on_part(&mut self, id: StatusQueryId, mut part: RoleStatus) -> Option<(Requester, StatusQuery)> {
         let at = self.open.iter().position(|(_, query)| query.number == id.number)?;
         let (_, query) = &mut self.open[at];
         let metrics = match &mut part {
@@ -187,7 +187,7 @@ impl StatusQueries {
     }
 
     /// Removes a query that has timed out, if there is one, and logs that.
-    pub fn take_expired(&mut self, now: Now) -> Option<(Requester, StatusQuery)> {
+    pub(crate) fn take_expired(&mut self, now: Now) -> Option<(Requester, StatusQuery)> {
         let is_expired = |query: &StatusQuery| now.instant >= query.began + STATUS_QUERY_TIMEOUT;
         let at = self.open.iter().position(|(_, query)| is_expired(query))?;
         let (requester, query) = self.open.swap_remove(at);

@@ -56,7 +56,7 @@ impl ChunkedReply {
     }
 
     /// Ends a slice, closing the current chunk if it is long enough.
-    pub fn end_slice(&mut self) {
+    pub(crate) fn end_slice(&mut self) {
         if self.open.len() >= CHUNK_BYTES {
             self.close();
         }

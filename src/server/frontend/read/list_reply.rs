@@ -77,7 +77,7 @@ impl ListReply {
     }
 
     /// Returns whether the next slice needs more memory than is reserved, or than `allowed_bytes` if it is the first.
-    pub fn needs_room(&self, lists: &SharedLists, allowed_bytes: usize) -> bool {
+    pub(crate) fn needs_room(&self, lists: &SharedLists, allowed_bytes: usize) -> bool {
         match &self.source {
             Source::Undecided(_) => self.expected_bytes > allowed_bytes,
             Source::Shared(claim) => lists.needs_room(claim),

@@ -105,7 +105,7 @@ impl LongReply {
     }
 
     /// Returns the path whose children are being listed, unless only a page of them is wanted.
-    pub fn listed_path(&self) -> Option<&str> {
+    pub(crate) fn listed_path(&self) -> Option<&str> {
         match &self.content {
             Content::List(list) if !list.is_page() => Some(list.path()),
             Content::MultiRead(reads) => reads.listed_path(),
@@ -114,7 +114,7 @@ impl LongReply {
     }
 
     /// Returns whether the next slice needs more than `allowed_bytes` of memory that the reply does not hold yet.
-    pub fn needs_room(&self, tree: &Tree, schemes: &Schemes, lists: &SharedLists, allowed_bytes: usize) -> bool {
+    pub(crate) fn needs_room(&self, tree: &Tree, schemes: &Schemes, lists: &SharedLists, allowed_bytes: usize) -> bool {
         let ReadPoint { view, identities, .. } = &self.point;
         let node = |path| tree.get_in(*view, path).expect("the view has this node");
         match &self.content {

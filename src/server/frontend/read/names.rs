@@ -21,7 +21,7 @@ pub struct NamesBuilder {
 
 impl Names {
     /// Returns the encoded length without the count, in bytes.
-    pub fn encoded_bytes(&self) -> usize {
+    pub(crate) fn encoded_bytes(&self) -> usize {
         self.encoded_bytes
     }
 
@@ -33,7 +33,7 @@ impl Names {
     }
 
     /// Writes the names as a part of a longer list.
-    pub fn put_without_count(&self, out: &mut impl Sink) {
+    pub(crate) fn put_without_count(&self, out: &mut impl Sink) {
         for chunk in &self.chunks {
             out.shared_raw(chunk);
         }
@@ -42,7 +42,7 @@ impl Names {
 
 impl NamesBuilder {
     /// Returns the encoded length so far, in bytes.
-    pub fn encoded_bytes(&self) -> usize {
+    pub(crate) fn encoded_bytes(&self) -> usize {
         self.encoded.len_bytes()
     }
 

@@ -70,12 +70,12 @@ impl Claim {
 
 impl SharedLists {
     /// Returns the memory that is reserved for the lists in progress.
-    pub fn reserved_bytes(&self) -> usize {
+    pub(crate) fn reserved_bytes(&self) -> usize {
         self.reserved_bytes
     }
 
     /// Forgets the complete lists that no reply has used since the last call.
-    pub fn drop_unused(&mut self) {
+    pub(crate) fn drop_unused(&mut self) {
         for (path, list) in self.recent.extract_if(.., |_, list| !mem::take(&mut list.is_used)) {
             self.recent_bytes -= memory_of(&path, &list.names);
         }

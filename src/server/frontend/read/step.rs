@@ -9,7 +9,7 @@ use super::chunked_reply::ChunkedReply;
 use super::shared_lists::SharedLists;
 
 /// The units of work for one slice of a list or a multiRead.
-pub const STEP_UNITS: u64 = 128;
+pub(crate) const STEP_UNITS: u64 = 128;
 
 /// The parts of a frontend that a long reply uses.
 pub struct StepContext<'a> {

@@ -88,7 +88,7 @@ impl ResultRing {
     }
 
     /// Allows the ring to start, because the member has caught up with a leader.
-    pub fn on_caught_up(&mut self) {
+    pub(crate) fn on_caught_up(&mut self) {
         self.is_tree_exact = true;
     }
 

@@ -42,7 +42,7 @@ pub struct ReplySchedule {
 impl ReplySchedule {
     /// Returns whether a connection waits only for its turn.
     #[inline]
-    pub fn has_due(&self, budget: &MemoryBudget) -> bool {
+    pub(crate) fn has_due(&self, budget: &MemoryBudget) -> bool {
         !self.for_turn.is_empty() || self.may_admit(budget)
     }
 
@@ -75,14 +75,14 @@ impl ReplySchedule {
 
     /// Gives the next turn a full slice, and takes back the overdraft if its reply is sent.
     #[inline]
-    pub fn end_turn(&mut self, conns: &ConnTable) {
+    pub(crate) fn end_turn(&mut self, conns: &ConnTable) {
         self.spent_units = 0;
         let is_replying = |conn: &Conn| conn.reply_wait().is_some() || conn.link().pending_bytes() > 0;
         self.overdraft.take_if(|id| !conns.peek(*id).is_some_and(is_replying));
     }
 
     /// Takes back the overdraft from a client that is still reading its reply, if the budget can bear another.
-    pub fn pass_overdraft(&mut self, conns: &ConnTable, budget: &MemoryBudget) {
+    pub(crate) fn pass_overdraft(&mut self, conns: &ConnTable, budget: &MemoryBudget) {
         let is_sending = |conn: &Conn| conn.link().pending_bytes() > 0;
         if budget.may_overdraw_again() {
             self.overdraft.take_if(|id| conns.peek(*id).is_some_and(is_sending));
@@ -90,7 +90,7 @@ impl ReplySchedule {
     }
 
     /// Keeps the sessions that wait for memory alive. A client may send no further ping while one is unanswered.
-    pub fn touch_waiting(&self, conns: &mut ConnTable, context: &Context, now: Now) {
+    pub(crate) fn touch_waiting(&self, conns: &mut ConnTable, context: &Context, now: Now) {
         for id in &self.for_memory {
             if let Some(conn) = conns.get(*id) {
                 conn.touch_if_connected(context, now);

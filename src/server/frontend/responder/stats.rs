@@ -59,7 +59,13 @@ pub struct LastReply {
 impl ReplyStats {
     /// Logs a write that is about to be answered, if it was slow.
     #[inline]
-    pub fn log_write_if_slow(&mut self, request: RequestContext, committed: &Committed, context: &Context, now: Now) {
+    pub(crate) fn log_write_if_slow(
+        &mut self,
+        request: RequestContext,
+        committed: &Committed,
+        context: &Context,
+        now: Now,
+    ) {
         let age = self.age_of(request.received, now);
         if is_slow(age, context) {
             self.slow.on_write(request, age, committed, now);
@@ -68,7 +74,7 @@ impl ReplyStats {
 
     /// Logs a read that is about to be answered, if it was slow.
     #[inline]
-    pub fn log_read_if_slow(
+    pub(crate) fn log_read_if_slow(
         &mut self,
         request: RequestContext,
         body: &[u8],
@@ -101,13 +107,13 @@ impl ReplyStats {
 
     /// Counts a pass over a connection's received bytes.
     #[inline]
-    pub fn begin_pass(&mut self) {
+    pub(crate) fn begin_pass(&mut self) {
         self.passes.get_or_insert_default().count += 1;
     }
 
     /// Records the passes that began at `now`, each with their average duration. The reads that they have answered at
     /// once are recorded with the total, because their replies are sent only after the last pass.
-    pub fn record_passes(&mut self, now: Now, metrics: &mut Metrics) {
+    pub(crate) fn record_passes(&mut self, now: Now, metrics: &mut Metrics) {
         let Some(Passes { count, immediate_reads }) = self.passes.take() else {
             return;
         };
@@ -119,7 +125,7 @@ impl ReplyStats {
     }
 
     /// Records how many reads this turn has answered, if any.
-    pub fn end_turn(&mut self, mode: Mode, metrics: &mut Metrics) {
+    pub(crate) fn end_turn(&mut self, mode: Mode, metrics: &mut Metrics) {
         let reads = std::mem::take(&mut self.reads);
         if reads == 0 {
             return;

@@ -46,7 +46,7 @@ impl Responder<'_> {
 
     /// Starts one of ClickHouse Keeper's writes. One that may need pruning first waits for the earlier requests,
     /// because they can change its subtree.
-    pub fn start_keeper_write(&mut self, request: RequestContext, op: KeeperOp, body: &Bytes) {
+    pub(crate) fn start_keeper_write(&mut self, request: RequestContext, op: KeeperOp, body: &Bytes) {
         let write = KeeperWrite::new(op, body);
         if write.is_prunable() {
             let answer = Answer::ExclusiveWrite(body.clone());

@@ -123,7 +123,7 @@ impl SharedEvents {
 
     /// Adds the current event to a connection's run. Returns its length, or `None` if the client may not read the node.
     #[inline]
-    pub fn add_current(
+    pub(crate) fn add_current(
         &mut self,
         conn: &mut Conn,
         notification: &Notification<'_>,

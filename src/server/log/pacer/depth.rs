@@ -88,7 +88,7 @@ impl Depth {
     }
 
     /// Records a write that `took` this long, and spent `overlap` of that together with the write that ended before it.
-    pub fn on_overlapping_write(&mut self, took: f64, overlap: f64, now: Instant) {
+    pub(crate) fn on_overlapping_write(&mut self, took: f64, overlap: f64, now: Instant) {
         // A disk that serves one write at a time delays this one by the whole overlap. Random delays cancel out.
         let delay = took - 1.0;
         let evidence = (delay - overlap / 3.0).clamp(-0.5, 0.5);

@@ -46,7 +46,7 @@ impl WriteTime {
     }
 
     /// Records a write that has started on the idle disk.
-    pub fn add_sample(&mut self, size: AppendTotals, took: Duration) {
+    pub(crate) fn add_sample(&mut self, size: AppendTotals, took: Duration) {
         if size.entries > SAMPLE_MAX.entries || size.bytes > SAMPLE_MAX.bytes {
             return;
         }

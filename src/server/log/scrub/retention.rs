@@ -32,7 +32,7 @@ pub async fn list(disk: &impl Disk, dir: &Path) -> io::Result<Vec<(u64, PathBuf)
 
 /// Renames the snapshots that the scrubber has found damaged. Call it after a new snapshot was written, while no other
 /// is written or purged. A failure is logged, and retried after the next snapshot.
-pub async fn set_aside_damaged(disk: &impl Disk, scrubbing: &Scrubbing) {
+pub(crate) async fn set_aside_damaged(disk: &impl Disk, scrubbing: &Scrubbing) {
     let damaged = scrubbing.damaged_snapshots().clone();
     for file in damaged {
         match set_aside(disk, &file).await {
@@ -57,7 +57,7 @@ async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
 
 /// Returns whether `dir` is missing, or has snapshots that the file guard has yet to set aside. A purge would keep those
 /// instead of the server's own, or create the directory in a bare mount point.
-pub async fn has_foreign_snapshots(disk: &impl Disk, dir: &Path, guard: &FileGuard) -> bool {
+pub(crate) async fn has_foreign_snapshots(disk: &impl Disk, dir: &Path, guard: &FileGuard) -> bool {
     let is_watched = guard.log_salt(dir).is_some();
     match disk.names_async(dir).await {
         Ok(names) => {
@@ -72,7 +72,7 @@ pub async fn has_foreign_snapshots(disk: &impl Disk, dir: &Path, guard: &FileGua
 ///
 /// The retained snapshots are verified only if a purge would remove older ones. Recovery may have loaded such an older
 /// snapshot because the newer ones are unreadable.
-pub async fn is_purge_safe(disk: &impl Disk, dir: &Path, kept: usize) -> bool {
+pub(crate) async fn is_purge_safe(disk: &impl Disk, dir: &Path, kept: usize) -> bool {
     let Ok(snapshots) = list(disk, dir).await else {
         return false;
     };

@@ -88,7 +88,7 @@ impl Forwarded {
     }
 
     /// Takes all forwarded requests, in order within each session.
-    pub fn take_unanswered(&mut self) -> impl Iterator<Item = (SessionId, ForwardedOp)> + use<> {
+    pub(crate) fn take_unanswered(&mut self) -> impl Iterator<Item = (SessionId, ForwardedOp)> + use<> {
         let mut sessions: Vec<_> = self.by_session.drain().collect();
         sessions.sort_unstable_by_key(|(session, _)| session.to_i64());
         sessions
@@ -105,7 +105,7 @@ impl Forwarded {
 
     /// Records that the unanswered requests are about to be repeated to the same leader. Returns the sessions for which
     /// that has happened before, without a result since.
-    pub fn mark_repeated(&mut self) -> Vec<SessionId> {
+    pub(crate) fn mark_repeated(&mut self) -> Vec<SessionId> {
         let mut sessions = self.sessions();
         let earlier = std::mem::replace(&mut self.repeated, sessions.iter().copied().collect());
         sessions.retain(|session| earlier.contains(session));
@@ -133,7 +133,7 @@ impl Forwarded {
 
     /// Looks up a transaction among the forwarded requests, and removes the matching request if it is the
     /// session's oldest.
-    pub fn take_match(&mut self, session: SessionId, cxid: Xid) -> Match {
+    pub(crate) fn take_match(&mut self, session: SessionId, cxid: Xid) -> Match {
         let Some(waiting) = self.by_session.get_mut(&session) else {
             return Match::None;
         };
@@ -152,7 +152,7 @@ impl Forwarded {
 
     /// Returns the cxids of a session's forwarded requests, oldest first.
     #[cfg(test)]
-    pub fn cxids(&self, session: SessionId) -> Vec<i32> {
+    pub(crate) fn cxids(&self, session: SessionId) -> Vec<i32> {
         let Some(ops) = self.by_session.get(&session) else {
             return Vec::new();
         };

@@ -80,7 +80,7 @@ impl Syncs {
     }
 
     /// Returns the connections that wait for a learner's syncs.
-    pub fn waiting_connections(&self) -> impl Iterator<Item = ClientConn> {
+    pub(crate) fn waiting_connections(&self) -> impl Iterator<Item = ClientConn> {
         let applying = self.applying.iter().map(|sync| &sync.waiter);
         applying.chain(&self.forwarded).filter_map(|waiter| match waiter {
             SyncWaiter::Client(ReplyTo { origin, .. }) | SyncWaiter::Refusal { origin, .. } => Some(*origin),
@@ -93,13 +93,13 @@ impl Syncs {
     }
 
     /// Lets the leader's next answer complete no sync, because it belongs to a barrier.
-    pub fn expect_abandoned_barrier(&mut self) {
+    pub(crate) fn expect_abandoned_barrier(&mut self) {
         self.forwarded.push_front(SyncWaiter::AbandonedBarrier);
     }
 
     /// Removes the syncs that may end by refusing a handshake, and returns the connections of those handshakes. Called
     /// when a term ends.
-    pub fn take_refusals(&mut self) -> Vec<ClientConn> {
+    pub(crate) fn take_refusals(&mut self) -> Vec<ClientConn> {
         let mut origins = Vec::new();
         // Collects the connection of a refusal, and returns whether `waiter` is one.
         let mut collect_refusal = |waiter: &SyncWaiter| {

@@ -38,7 +38,7 @@ impl Postponed {
     }
 
     /// Removes the oldest request, if a tree with the transactions up to `applied` can handle it.
-    pub fn pop_due(&mut self, applied: Zxid) -> Option<ControlEnvelope> {
+    pub(crate) fn pop_due(&mut self, applied: Zxid) -> Option<ControlEnvelope> {
         let request = self.requests.pop_front_if(|request| request.awaited <= applied)?;
         Some(request.envelope)
     }

@@ -77,7 +77,7 @@ impl PendingTransfer {
     }
 
     /// Returns the member to which the leader must hand over after this `reply`. A dry run has none.
-    pub fn successor_to_start(&self, reply: &ControlReply) -> Option<Sid> {
+    pub(crate) fn successor_to_start(&self, reply: &ControlReply) -> Option<Sid> {
         match self.envelope.message {
             ControlMessage::Request {
                 request: ControlRequest::TransferLeader { is_dry_run: false, .. },

@@ -46,12 +46,12 @@ impl Leading<'_> {
 
     /// Whether the requests of the learner on `link` are dropped, because this leader is handing over and that learner
     /// runs ZooKeeper. Such a learner cannot be paused, so its requests would keep the handover from finishing.
-    pub fn is_leaving(&self, link: LinkId) -> bool {
+    pub(crate) fn is_leaving(&self, link: LinkId) -> bool {
         self.is_paused && !self.member.as_ref().is_some_and(|member| member.is_ringkeeper(link))
     }
 
     /// Handles a learner's report of active sessions.
-    pub fn on_touched(&mut self, link: LinkId, touched: &[(SessionId, i32)]) {
+    pub(crate) fn on_touched(&mut self, link: LinkId, touched: &[(SessionId, i32)]) {
         let Some(learner) = self.member().learner_link(link) else {
             return;
         };

@@ -32,7 +32,7 @@ pub(super) struct SlicedWrite {
 
 impl Leading<'_> {
     /// Prepares the next slice of the unfinished write, if there is one.
-    pub fn continue_write(&mut self) {
+    pub(crate) fn continue_write(&mut self) {
         let Some(write) = self.sequencer.unfinished.take() else {
             return;
         };

@@ -37,7 +37,7 @@ impl Unanswered {
     }
 
     /// Takes the requests after `announced`, oldest first.
-    pub fn take_after(&mut self, announced: Zxid) -> impl Iterator<Item = (SessionId, ForwardedOp)> {
+    pub(crate) fn take_after(&mut self, announced: Zxid) -> impl Iterator<Item = (SessionId, ForwardedOp)> {
         self.on_applied(announced);
         self.requests.drain(..).map(|request| (request.session, request.op))
     }

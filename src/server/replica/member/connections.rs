@@ -37,10 +37,10 @@ use receipts::Receipts;
 
 /// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
 /// connection is closed first.
-pub const UNIDENTIFIED_MAX: usize = 64;
+pub(crate) const UNIDENTIFIED_MAX: usize = 64;
 /// How long a peer on the quorum port may take to identify itself, in ms. Also the timeout for completing a message on
 /// the election port, except the initial one, which uses `quorumCnxnTimeoutMs`. All these messages are short.
-pub const IDENTIFY_TIMEOUT_MS: i64 = 10_000;
+pub(crate) const IDENTIFY_TIMEOUT_MS: i64 = 10_000;
 
 /// One connection of the quorum port.
 #[derive(Debug)]
@@ -162,7 +162,7 @@ impl QuorumConnections {
     }
 
     /// Like [`dial`](QuorumConnections::dial), but the connection goes only to an address of `host`.
-    pub fn dial_without_hint(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
+    pub(crate) fn dial_without_hint(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
         self.new_dial(member_port, host, port, None)
     }
 
@@ -240,12 +240,12 @@ impl QuorumConnections {
     }
 
     /// Whether any connection has packets that wait for a later turn.
-    pub fn has_deferred(&self) -> bool {
+    pub(crate) fn has_deferred(&self) -> bool {
         self.by_socket.values().any(|connection| connection.deferral.is_some())
     }
 
     /// Adds the connections with deferred packets to `sockets`, and returns the reports of those that have ended.
-    pub fn take_deferred(&mut self, sockets: &mut Vec<SocketId>) -> Vec<FromLink> {
+    pub(crate) fn take_deferred(&mut self, sockets: &mut Vec<SocketId>) -> Vec<FromLink> {
         let mut ends = Vec::new();
         for (socket, connection) in &mut self.by_socket {
             let Some(deferral) = connection.deferral.take() else {
@@ -284,7 +284,7 @@ impl QuorumConnections {
     }
 
     /// Returns the socket of a link.
-    pub fn socket_of(&self, link: LinkId) -> Option<SocketId> {
+    pub(crate) fn socket_of(&self, link: LinkId) -> Option<SocketId> {
         self.by_link.get(&link).copied()
     }
 
@@ -300,7 +300,7 @@ impl QuorumConnections {
     }
 
     /// Closes and returns the oldest unidentified connection, if it has timed out or there are too many.
-    pub fn close_unidentified(&mut self, now: Millis) -> Option<QuorumConnection> {
+    pub(crate) fn close_unidentified(&mut self, now: Millis) -> Option<QuorumConnection> {
         let unidentified = self
             .by_socket
             .values()
@@ -321,14 +321,14 @@ impl QuorumConnections {
     }
 
     /// Like [`send`](QuorumConnections::send) for a proposal, which is encoded once for all followers that keep up.
-    pub fn send_proposal(&mut self, link: LinkId, zxid: Zxid, entry: Bytes) {
+    pub(crate) fn send_proposal(&mut self, link: LinkId, zxid: Zxid, entry: Bytes) {
         if let Some((queue, proposals)) = self.mark_dirty(link) {
             queue.push_proposal(zxid, entry, proposals);
         }
     }
 
     /// Queues bytes that are not a packet, such as a piece of a snapshot.
-    pub fn send_raw(&mut self, link: LinkId, bytes: Bytes) {
+    pub(crate) fn send_raw(&mut self, link: LinkId, bytes: Bytes) {
         if let Some((queue, _)) = self.mark_dirty(link) {
             work::charge(work::units_of_item(bytes.len()));
             queue.push_raw(bytes);
@@ -383,7 +383,7 @@ impl QuorumConnection {
     }
 
     /// Returns the oldest held packet, unless there is none or it must wait for a later turn.
-    pub fn next_held(&mut self) -> Option<PeerPacket> {
+    pub(crate) fn next_held(&mut self) -> Option<PeerPacket> {
         let slice = self.work_slice.get_or_insert_with(Slice::begin);
         if slice.is_used_up() {
             self.deferral.get_or_insert_default();
@@ -399,7 +399,7 @@ impl QuorumConnection {
     ///
     /// # Errors
     /// The bytes are not a valid packet.
-    pub fn next_packet(&mut self) -> Result<Option<PeerPacket>, InvalidPacket> {
+    pub(crate) fn next_packet(&mut self) -> Result<Option<PeerPacket>, InvalidPacket> {
         let slice = self.work_slice.get_or_insert_with(Slice::begin);
         if slice.is_used_up() && self.is_partial() {
             self.deferral.get_or_insert_default();
@@ -442,7 +442,7 @@ impl QuorumConnection {
     }
 
     /// Whether an incomplete or deferred packet is buffered.
-    pub fn is_partial(&self) -> bool {
+    pub(crate) fn is_partial(&self) -> bool {
         !self.decoding.is_empty() || !self.incoming.is_empty()
     }
 
@@ -452,7 +452,7 @@ impl QuorumConnection {
     }
 
     /// Whether so many received bytes wait that the link role reads no more.
-    pub fn is_reading_stopped(&self) -> bool {
+    pub(crate) fn is_reading_stopped(&self) -> bool {
         self.receipts.is_window_full()
     }
 
@@ -462,7 +462,7 @@ impl QuorumConnection {
     }
 
     /// Takes all buffered bytes without decoding them.
-    pub fn take_raw(&mut self) -> Bytes {
+    pub(crate) fn take_raw(&mut self) -> Bytes {
         if !self.incoming.is_empty() {
             self.merge_buffers();
         }

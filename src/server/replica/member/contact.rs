@@ -68,7 +68,7 @@ impl Contact {
     ///
     /// After a pause, the sockets can hold bytes that are as old as the pause. If the lease has ended meanwhile, the
     /// others may have given up on this member since, so those bytes do not renew it at all.
-    pub fn on_running(&mut self, now: Millis) {
+    pub(crate) fn on_running(&mut self, now: Millis) {
         let was_paused = now > self.running_at.plus(TICK_GAP_MAX_MS);
         if was_paused {
             self.backlog = self.running_at..now.plus(BACKLOG_MS);
@@ -97,7 +97,12 @@ impl Contact {
 
     /// Records bytes from a voter that follows this member. `is_quorum` returns whether this member is a quorum with
     /// the voters that its argument selects.
-    pub fn on_follower(&mut self, sid: Sid, received_at: Millis, is_quorum: impl Fn(&dyn Fn(Sid) -> bool) -> bool) {
+    pub(crate) fn on_follower(
+        &mut self,
+        sid: Sid,
+        received_at: Millis,
+        is_quorum: impl Fn(&dyn Fn(Sid) -> bool) -> bool,
+    ) {
         let Some(arrived_at) = self.earliest_arrival(received_at) else {
             return;
         };

@@ -126,12 +126,12 @@ impl Member {
     }
 
     /// Returns the configuration text to save for the next start.
-    pub fn config_to_save(&self) -> Arc<str> {
+    pub(crate) fn config_to_save(&self) -> Arc<str> {
         Arc::clone(&self.config_text)
     }
 
     /// Sends the hosts of the current members to the link role.
-    pub fn send_hosts_to_link(&self) {
+    pub(crate) fn send_hosts_to_link(&self) {
         let addresses = self.config.members().values().flat_map(|member| &member.addresses);
         let hosts = addresses.map(|address| address.host.clone()).collect();
         self.link().post(ToLink::Hosts(hosts));

@@ -263,7 +263,7 @@ impl Requests<'_> {
     ///
     /// A learner that is behind receives its commits only as its link drains. If a reply overtook them, the result of a
     /// write of the previous connection could answer a new request that has the same xid.
-    pub fn answer_learners(&mut self) {
+    pub(crate) fn answer_learners(&mut self) {
         while let Some(reply) = self.next_reply() {
             self.answer_learner(reply);
         }

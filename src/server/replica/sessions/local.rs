@@ -51,7 +51,7 @@ impl LocalSessionSet {
     }
 
     /// Whether new sessions are local, also outside read-only mode.
-    pub fn are_enabled(&self) -> bool {
+    pub(crate) fn are_enabled(&self) -> bool {
         self.policy != LocalSessions::Never
     }
 
@@ -61,7 +61,7 @@ impl LocalSessionSet {
     }
 
     /// Like [`tracker`](LocalSessionSet::tracker), for touching and renewing sessions.
-    pub fn tracker_mut(&mut self) -> &mut SessionTracker {
+    pub(crate) fn tracker_mut(&mut self) -> &mut SessionTracker {
         &mut self.tracker
     }
 
@@ -103,7 +103,7 @@ impl LocalSessionSet {
     }
 
     /// Called when read-only mode ends. Its sessions are kept only if local sessions are enabled.
-    pub fn end_read_only(&mut self) {
+    pub(crate) fn end_read_only(&mut self) {
         if !self.are_enabled() {
             self.tracker = SessionTracker::new(self.tick_ms);
             self.password_hashes = HashMap::new();
@@ -111,7 +111,7 @@ impl LocalSessionSet {
     }
 
     /// Records that a global session was closed.
-    pub fn record_closed(&mut self, session: SessionId, now: Millis) {
+    pub(crate) fn record_closed(&mut self, session: SessionId, now: Millis) {
         if self.are_enabled() && self.closed_ids.insert(session) {
             self.closed.push_back((now, session));
         }
@@ -134,13 +134,13 @@ impl LocalSessionSet {
     }
 
     /// Whether a session unknown to the leader could be local to another server.
-    pub fn may_be_elsewhere(&self, session: SessionId, me: Sid) -> bool {
+    pub(crate) fn may_be_elsewhere(&self, session: SessionId, me: Sid) -> bool {
         self.are_enabled() && !is_created_by(session, me) && !self.closed_ids.contains(&session)
     }
 }
 
 /// Whether `sid` has created `session`. The top byte of a session's id is the low byte of its creator's id.
-pub fn is_created_by(session: SessionId, sid: Sid) -> bool {
+pub(crate) fn is_created_by(session: SessionId, sid: Sid) -> bool {
     let [top_byte, ..] = session.to_i64().to_be_bytes();
     top_byte == sid.to_u64() as u8
 }

@@ -162,26 +162,26 @@ impl Revalidations {
     }
 
     /// Whether the leader runs ZooKeeper, which logs no fence when a session moves.
-    pub fn is_unfenced(&self) -> bool {
+    pub(crate) fn is_unfenced(&self) -> bool {
         self.maybe_queued.is_some()
     }
 
     /// Whether a ZooKeeper leader may still have requests of `session` in its queue.
-    pub fn may_be_queued(&self, session: SessionId) -> bool {
+    pub(crate) fn may_be_queued(&self, session: SessionId) -> bool {
         self.maybe_queued
             .as_ref()
             .is_some_and(|sessions| sessions.contains(&session))
     }
 
     /// Records that a request of `session` was forwarded. This matters only under a ZooKeeper leader.
-    pub fn mark_queued(&mut self, session: SessionId) {
+    pub(crate) fn mark_queued(&mut self, session: SessionId) {
         if let Some(sessions) = &mut self.maybe_queued {
             sessions.insert(session);
         }
     }
 
     /// Records that the leader has no request of `session` left in its queue.
-    pub fn clear_queued(&mut self, session: SessionId) {
+    pub(crate) fn clear_queued(&mut self, session: SessionId) {
         if let Some(sessions) = &mut self.maybe_queued {
             sessions.remove(&session);
         }
@@ -225,7 +225,7 @@ impl Revalidations {
     }
 
     /// Closes the connections, because the leader will not answer. Their clients try again.
-    pub fn disconnect_all(&self, frontends: &Frontends) {
+    pub(crate) fn disconnect_all(&self, frontends: &Frontends) {
         let handshakes = self.waiting.values().flatten();
         let mut origins: Vec<_> = handshakes.map(|handshake| handshake.origin).collect();
         // The order of the messages must not depend on the order of the hash map.

@@ -84,7 +84,7 @@ impl Reports {
     }
 
     /// Stops reporting all sessions, and returns them with their timeouts in ms.
-    pub fn end_all(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
+    pub(crate) fn end_all(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
         let sessions = self.take_all(now);
         self.last = HashMap::default();
         sessions
@@ -119,7 +119,7 @@ impl Reports {
     }
 
     /// Returns the report for a leader that this learner rejoins: the claim of each session, and then its silence.
-    pub fn take_all_with_silence(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
+    pub(crate) fn take_all_with_silence(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
         self.touched.clear();
         let mut reports: Vec<_> = self.last.iter_mut().collect();
         reports.sort_unstable_by_key(|(session, _)| session.to_i64());

@@ -17,7 +17,7 @@ const REPORT_INTERVAL_MS: i64 = 100;
 const LONG_PACKET_BYTES: usize = 256;
 
 /// Handles a transaction or a part of a snapshot that has arrived on `link`.
-pub fn on_data(member: &mut Member, link: LinkId) {
+pub(crate) fn on_data(member: &mut Member, link: LinkId) {
     let is_joining = member.leader_link().is_none();
     if is_joining {
         report(member, link);
@@ -25,7 +25,7 @@ pub fn on_data(member: &mut Member, link: LinkId) {
 }
 
 /// Handles a part of a packet that has arrived on `link`.
-pub fn on_partial_packet(member: &mut Member, link: LinkId) {
+pub(crate) fn on_partial_packet(member: &mut Member, link: LinkId) {
     let history = member.peer().history();
     let owes_ack = member.leader_link().is_some() && history.durable() < history.last();
     let connection = member.connections.on_link(link);

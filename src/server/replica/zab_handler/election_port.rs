@@ -221,7 +221,7 @@ impl ElectionPort {
     }
 
     /// Tells the manager whether an election is running. It keeps its connections open while one is.
-    pub fn update_looking(&mut self, member: &mut Member) {
+    pub(crate) fn update_looking(&mut self, member: &mut Member) {
         let is_looking = member.peer().election().state() == PeerState::Looking;
         if self.is_looking != is_looking {
             self.is_looking = is_looking;

@@ -52,7 +52,7 @@ impl Heartbeats {
     }
 
     /// Returns when the link role was last known to run. On the replica's executor, it runs whenever the replica does.
-    pub fn link_running_at(&self, member: &Member) -> Millis {
+    pub(crate) fn link_running_at(&self, member: &Member) -> Millis {
         if member.link().is_near() {
             self.ticked_at
         } else {
@@ -61,7 +61,7 @@ impl Heartbeats {
     }
 
     /// Returns how much later than the others a ZooKeeper learner reports its active sessions, or 0 if there is none.
-    pub fn java_report_delay_ms(&self, member: &Member) -> i64 {
+    pub(crate) fn java_report_delay_ms(&self, member: &Member) -> i64 {
         let has_java = member.peer().handlers().any(|(_, handler)| !handler.is_ringkeeper);
         if has_java { self.java_ping_ms } else { 0 }
     }
@@ -119,7 +119,14 @@ impl Heartbeats {
 
     /// Handles a heartbeat that `from` sent during `stall`. `term` is the leader and the epoch that the heartbeat
     /// names.
-    pub fn on_heartbeat(&self, member: &mut Member, from: Sid, term: (Sid, Epoch), stall: Millis, received_at: Millis) {
+    pub(crate) fn on_heartbeat(
+        &self,
+        member: &mut Member,
+        from: Sid,
+        term: (Sid, Epoch),
+        stall: Millis,
+        received_at: Millis,
+    ) {
         if current_term(member) == Some(term)
             && let Some((_, link)) = partners(member).into_iter().find(|(sid, _)| *sid == from)
         {

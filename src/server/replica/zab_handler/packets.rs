@@ -87,7 +87,7 @@ impl ZabHandler<'_> {
     }
 
     /// Handles the next slice of every connection that has packets left over.
-    pub fn resume_deferred(&mut self) {
+    pub(crate) fn resume_deferred(&mut self) {
         if self.member.connections.has_deferred() {
             let ends = self.member.connections.take_deferred(&mut self.zab.blocked);
             self.resume_learners();
@@ -98,13 +98,13 @@ impl ZabHandler<'_> {
     }
 
     /// Continues with the connections that had to wait for the held requests, or for their slice.
-    pub fn resume_learners(&mut self) {
+    pub(crate) fn resume_learners(&mut self) {
         self.retry_blocked();
         self.with_election(ElectionPort::update_looking);
     }
 
     /// Continues after a write that took several slices. Another learner goes first each time, so that none starves.
-    pub fn resume_learners_in_turn(&mut self) {
+    pub(crate) fn resume_learners_in_turn(&mut self) {
         if !self.zab.blocked.is_empty() {
             self.zab.blocked.rotate_left(1);
             self.resume_learners();

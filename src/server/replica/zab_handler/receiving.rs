@@ -72,7 +72,7 @@ impl IncomingSnapshot {
     }
 
     /// Whether the snapshot is incomplete, and the log keeps up with it.
-    pub fn accepts_more(&self, db: &Database) -> bool {
+    pub(crate) fn accepts_more(&self, db: &Database) -> bool {
         self.tree.is_none() && db.accepts_snapshot_bytes()
     }
 

@@ -91,13 +91,13 @@ struct LogTransfer {
 
 impl LearnerTransfers {
     /// Adds a learner to those that wait for a snapshot.
-    pub fn queue_snapshot(&mut self, link: LinkId, now: Millis) {
+    pub(crate) fn queue_snapshot(&mut self, link: LinkId, now: Millis) {
         self.waiting.push_back(WaitingLearner { link, since: now });
     }
 
     /// Returns the link of the current snapshot, if its learner does not vote and a voter has waited for
     /// [`VOTER_WAIT_MAX_MS`].
-    pub fn delaying_voter(&self, member: &Member) -> Option<LinkId> {
+    pub(crate) fn delaying_voter(&self, member: &Member) -> Option<LinkId> {
         let link = self.snapshot.as_ref()?.link;
         let voter = self.waiting.iter().find(|learner| is_voter(member, learner.link))?;
         let is_overdue = member.clock() >= voter.since.plus(VOTER_WAIT_MAX_MS);
@@ -133,7 +133,7 @@ impl LearnerTransfers {
 
     /// Starts the next snapshot, unless one is being sent or written to disk. The snapshot writer is asked to stop, so
     /// a later tick succeeds. A snapshot that is being sent is spooled if necessary, or continued from its spool.
-    pub fn begin_next(&mut self, member: &mut Member, db: &Database) -> Progress {
+    pub(crate) fn begin_next(&mut self, member: &mut Member, db: &Database) -> Progress {
         self.waiting
             .retain(|learner| member.connections.socket_of(learner.link).is_some());
         if let Some(snapshot) = self.snapshot.take() {
@@ -199,7 +199,7 @@ impl LearnerTransfers {
 
     /// Asks the log for a learner's entries after `after` up to `upto`. With `as_inform`, they are sent as to an
     /// observer.
-    pub fn send_log(&mut self, link: LinkId, after: Zxid, upto: Zxid, as_inform: bool, log: &LogPort) {
+    pub(crate) fn send_log(&mut self, link: LinkId, after: Zxid, upto: Zxid, as_inform: bool, log: &LogPort) {
         let transfer = LogTransfer {
             upto,
             as_inform,

@@ -84,7 +84,7 @@ impl ZabState {
     }
 
     /// Stores a frontend's difference from the leader's digest, for the next comparison with the other members.
-    pub fn on_digest_difference(&mut self, report: DigestDifference) {
+    pub(crate) fn on_digest_difference(&mut self, report: DigestDifference) {
         self.frontend_digests.on_report(report);
     }
 }

@@ -77,7 +77,7 @@ impl MemberStats {
     }
 
     /// Starts timing unavailability if the member has no leader.
-    pub fn on_serving_state(&mut self, serving_state: ServingState, now: Millis) {
+    pub(crate) fn on_serving_state(&mut self, serving_state: ServingState, now: Millis) {
         if matches!(serving_state, ServingState::Idle | ServingState::HandingOver) {
             self.leading_since = None;
             // The time without a leader is attributed to a handover only if it began with one. A member that already
@@ -242,7 +242,7 @@ impl MemberStats {
 }
 
 /// Samples how far each connected learner is behind.
-pub fn record_lag(members: &[LearnerStatus], metrics: &mut Metrics) {
+pub(crate) fn record_lag(members: &[LearnerStatus], metrics: &mut Metrics) {
     for learner in members.iter().filter(|member| member.state != MemberState::Down) {
         metrics.record_learner_lag(learner.sid, learner.lag_zxids, learner.lag_ms.max(0).unsigned_abs());
     }

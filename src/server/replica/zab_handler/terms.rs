@@ -37,7 +37,7 @@ impl ZabHandler<'_> {
     /// Begins the term once the tree has every transaction that was committed when this member joined the leader, and
     /// those before its barrier. The tree's zxid decides, because the frontend may not have applied an announced
     /// transaction yet.
-    pub fn begin_term_if_applied(&mut self) {
+    pub(crate) fn begin_term_if_applied(&mut self) {
         // The only voter of an ensemble elects itself again after it has resigned for shutdown. It must not begin that
         // term, because its log has ended.
         if self.zab.has_resigned {

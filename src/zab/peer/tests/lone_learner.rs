@@ -32,7 +32,7 @@ pub(super) struct LoneLearner {
 
 impl LoneLearner {
     /// Returns a learner that has sent its hello to `leader`. Its log ends at `last`.
-    pub fn connected(config: Arc<EnsembleConfig>, leader: u64, epochs: Epochs, last: Zxid) -> LoneLearner {
+    pub(crate) fn connected(config: Arc<EnsembleConfig>, leader: u64, epochs: Epochs, last: Zxid) -> LoneLearner {
         let mut out = Outbox::new();
         let mut learner = Learner::new(learner_init(config, leader), ZabLimits::default(), NOW, &mut out);
         learner.on_connected(epochs, NOW, &mut out);
@@ -45,18 +45,18 @@ impl LoneLearner {
     }
 
     /// Passes the learner a packet from its leader.
-    pub fn receive(&mut self, packet: Packet) {
+    pub(crate) fn receive(&mut self, packet: Packet) {
         self.learner
             .on_packet(&mut self.history, self.epochs, packet, NOW, &mut self.out);
     }
 
     /// Completes the save of its promise.
-    pub fn save_promise(&mut self) {
+    pub(crate) fn save_promise(&mut self) {
         self.learner.on_saved(&self.history, self.epochs, NOW, &mut self.out);
     }
 
     /// Completes the transfer of a snapshot that ends at `last`.
-    pub fn load_snapshot(&mut self, last: Zxid) {
+    pub(crate) fn load_snapshot(&mut self, last: Zxid) {
         self.learner
             .on_snapshot(&mut self.history, Some(last), NOW, &mut self.out);
     }

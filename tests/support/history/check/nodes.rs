@@ -27,7 +27,7 @@ type Incarnations<'a> = BTreeMap<(&'a str, i64), Versions<'a>>;
 
 /// Checks that within one incarnation of a znode, each version has one zxid and zxids increase with versions. Also
 /// checks that an incarnation begins after the previous one ends, and that some write accounts for every version.
-pub fn versions_match_writes(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn versions_match_writes(index: &HistoryIndex<'_>) -> Vec<String> {
     let mut found = Vec::new();
     let mut incarnations = Incarnations::new();
     for observation in observations(index) {
@@ -43,7 +43,7 @@ pub fn versions_match_writes(index: &HistoryIndex<'_>) -> Vec<String> {
 }
 
 /// Checks that all data comes from exactly one write that was sent and not rejected, and has that write's zxid.
-pub fn data_has_one_origin(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn data_has_one_origin(index: &HistoryIndex<'_>) -> Vec<String> {
     let mut origins = BTreeMap::new();
     for call in &index.history.calls {
         if let Some(data) = data_of(&call.request) {
@@ -83,7 +83,7 @@ pub fn data_has_one_origin(index: &HistoryIndex<'_>) -> Vec<String> {
 
 /// Checks that the final state reflects the last write to each path: no acknowledged write is lost, and no acknowledged
 /// delete is undone.
-pub fn end_is_explained(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn end_is_explained(index: &HistoryIndex<'_>) -> Vec<String> {
     let mut found = Vec::new();
     for (path, puts) in &index.puts {
         let Some(last) = puts.last() else { continue };

@@ -14,7 +14,7 @@ struct Sequential<'a> {
 }
 
 /// Checks that a write gets a higher zxid than any that any client had seen before the write was sent.
-pub fn real_time(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn real_time(index: &HistoryIndex<'_>) -> Vec<String> {
     let seen = SeenZxids::new(index.history);
     let mut found = Vec::new();
     for call in &index.history.calls {
@@ -30,7 +30,7 @@ pub fn real_time(index: &HistoryIndex<'_>) -> Vec<String> {
 }
 
 /// Checks that no two writes share a zxid.
-pub fn one_txn_one_zxid(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn one_txn_one_zxid(index: &HistoryIndex<'_>) -> Vec<String> {
     let mut writes_by_zxid = BTreeMap::new();
     let mut found = Vec::new();
     for call in &index.history.calls {
@@ -43,7 +43,7 @@ pub fn one_txn_one_zxid(index: &HistoryIndex<'_>) -> Vec<String> {
 }
 
 /// Checks that sequence numbers are unique and increase with the zxid.
-pub fn sequence_numbers_increase(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn sequence_numbers_increase(index: &HistoryIndex<'_>) -> Vec<String> {
     let mut created = Vec::new();
     let mut found = Vec::new();
     for call in &index.history.calls {

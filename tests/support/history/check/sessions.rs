@@ -18,7 +18,7 @@ fn by_session<'a>(index: &HistoryIndex<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
 
 /// Checks that reply zxids never decrease within a session, and that no reply contains a zxid above the one in its
 /// header.
-pub fn reply_zxids_are_monotonic(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn reply_zxids_are_monotonic(index: &HistoryIndex<'_>) -> Vec<String> {
     let mut found = Vec::new();
     for (session, calls) in by_session(index) {
         let mut highest = 0;
@@ -44,7 +44,7 @@ pub fn reply_zxids_are_monotonic(index: &HistoryIndex<'_>) -> Vec<String> {
 }
 
 /// Checks that a read sees every acknowledged write and delete up to the highest zxid that its session had seen.
-pub fn reads_are_not_stale(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn reads_are_not_stale(index: &HistoryIndex<'_>) -> Vec<String> {
     let mut found = Vec::new();
     for calls in by_session(index).into_values() {
         let mut seen = 0;
@@ -61,7 +61,7 @@ pub fn reads_are_not_stale(index: &HistoryIndex<'_>) -> Vec<String> {
 }
 
 /// Checks that a read after a sync sees every write that was acknowledged to any client before the sync.
-pub fn syncs_catch_up(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn syncs_catch_up(index: &HistoryIndex<'_>) -> Vec<String> {
     let seen = SeenZxids::new(index.history);
     let mut found = Vec::new();
     for call in &index.history.calls {
@@ -115,7 +115,7 @@ fn staleness(index: &HistoryIndex<'_>, call: &Call, seen: i64) -> Option<String>
 
 /// Checks that the ephemerals of open sessions exist, that those of ended sessions do not, and that no session ended
 /// unless its client closed it.
-pub fn ephemerals_match_sessions(index: &HistoryIndex<'_>) -> Vec<String> {
+pub(crate) fn ephemerals_match_sessions(index: &HistoryIndex<'_>) -> Vec<String> {
     let history = index.history;
     let closed = closing_sessions(history, Call::is_done);
     let maybe_closed = closing_sessions(history, |call| call.answer == Answer::Lost);

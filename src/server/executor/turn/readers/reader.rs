@@ -78,12 +78,12 @@ impl Reader {
     }
 
     /// Returns the number of bytes that are received and not yet handled.
-    pub fn unhandled_bytes(&self) -> usize {
+    pub(crate) fn unhandled_bytes(&self) -> usize {
         self.inbox.bytes().len()
     }
 
     /// Returns the receive buffer, if bytes have arrived since the last call.
-    pub fn take_received(&mut self) -> Option<&ReceiveBuffer> {
+    pub(crate) fn take_received(&mut self) -> Option<&ReceiveBuffer> {
         std::mem::take(&mut self.has_received).then_some(&self.inbox)
     }
 

@@ -8,7 +8,7 @@ use support::volume::{Model, Schedule};
 use super::*;
 
 /// The length of a run, and of its start, which is not measured.
-pub const RUN_TIME: Duration = Duration::from_secs(120);
+pub(crate) const RUN_TIME: Duration = Duration::from_secs(120);
 const WARM_UP: Duration = Duration::from_secs(3);
 
 const BLOCK: usize = 4096;
@@ -98,7 +98,7 @@ impl Run {
     }
 
     /// Continues a complete run for another [`RUN_TIME`], on a volume that has changed.
-    pub fn continue_on(&mut self, model: Model) {
+    pub(crate) fn continue_on(&mut self, model: Model) {
         self.begin = self.now;
         self.volume = Schedule::new(model, 0, self.now);
         self.requests = requests(self.load, self.now);

@@ -24,7 +24,7 @@ pub struct HeldPackets {
 
 impl HeldPackets {
     /// Whether `packet` must wait while the log has no room.
-    pub fn applies_to(&self, packet: &PeerPacket, direction: Direction) -> bool {
+    pub(crate) fn applies_to(&self, packet: &PeerPacket, direction: Direction) -> bool {
         match packet {
             // Unlike a heartbeat, a confirmation round keeps its position among the proposals.
             PeerPacket::Zab(Packet::Ping { last }) => last.to_u64() & ROUND_MARK != 0,

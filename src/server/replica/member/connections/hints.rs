@@ -41,7 +41,7 @@ enum Preference {
 
 impl AddressHints {
     /// Returns the hint for dialling a port of `sid` at `host`. An IP address cannot be stale, and gets none.
-    pub fn for_dial(&self, sid: Sid, member_port: MemberPort, host: &str) -> Option<AddressHint> {
+    pub(crate) fn for_dial(&self, sid: Sid, member_port: MemberPort, host: &str) -> Option<AddressHint> {
         let sightings = self.by_member.get(&sid)?;
         let address = match member_port {
             MemberPort::Election => sightings.dial_back_address.or(sightings.seen_at)?,
@@ -59,7 +59,7 @@ impl AddressHints {
     }
 
     /// Records that a server at `address` has asked for a dial-back as `sid`.
-    pub fn on_dial_back_request(&mut self, sid: Sid, address: IpAddr) {
+    pub(crate) fn on_dial_back_request(&mut self, sid: Sid, address: IpAddr) {
         let sightings = self.by_member.entry(sid).or_default();
         // The member may have moved again, or this is another server. Neither inherits the old address's preference.
         if sightings.seen_at.is_some_and(|seen| seen != address) {
@@ -69,7 +69,7 @@ impl AddressHints {
     }
 
     /// Records that `sid` has proved itself on a connection to `address`, here or at another member.
-    pub fn on_seen(&mut self, sid: Sid, address: IpAddr) {
+    pub(crate) fn on_seen(&mut self, sid: Sid, address: IpAddr) {
         let sightings = self.by_member.entry(sid).or_default();
         let keeps_preferring_name = sightings.seen_at == Some(address) && sightings.preference == Preference::Name;
         if !keeps_preferring_name {
@@ -90,19 +90,19 @@ impl AddressHints {
     }
 
     /// Makes the hints for `sid` replace its host name.
-    pub fn prefer_hint(&mut self, sid: Sid) {
+    pub(crate) fn prefer_hint(&mut self, sid: Sid) {
         self.by_member.entry(sid).or_default().preference = Preference::Hint;
     }
 
     /// Gives the host name of `sid` time to answer from any distance, because a hint may have led to another server.
-    pub fn prefer_name(&mut self, sid: Sid) {
+    pub(crate) fn prefer_name(&mut self, sid: Sid) {
         if let Some(sightings) = self.by_member.get_mut(&sid) {
             sightings.preference = Preference::Name;
         }
     }
 
     /// Forgets the addresses of `sid`, because one has led to another server. It may request a dial-back again.
-    pub fn on_wrong_peer(&mut self, sid: Sid) {
+    pub(crate) fn on_wrong_peer(&mut self, sid: Sid) {
         if let Some(sightings) = self.by_member.get_mut(&sid) {
             *sightings = Sightings {
                 preference: Preference::Name,
@@ -117,7 +117,7 @@ impl AddressHints {
     }
 
     /// Forgets the servers that `config` does not list.
-    pub fn retain_members(&mut self, config: &EnsembleConfig) {
+    pub(crate) fn retain_members(&mut self, config: &EnsembleConfig) {
         self.by_member.retain(|sid, _| config.member(*sid).is_some());
     }
 }

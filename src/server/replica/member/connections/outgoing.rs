@@ -80,7 +80,7 @@ impl SendQueue {
     }
 
     /// Adds a proposal that other connections may get in this turn too.
-    pub fn push_proposal(&mut self, zxid: Zxid, entry: Bytes, shared: &mut SharedProposals) {
+    pub(crate) fn push_proposal(&mut self, zxid: Zxid, entry: Bytes, shared: &mut SharedProposals) {
         if entry.len() >= SHARED_LEN_MIN {
             return self.push(&PeerPacket::Zab(Packet::Proposal { zxid, entry }));
         }
@@ -96,7 +96,7 @@ impl SendQueue {
     }
 
     /// Adds bytes without encoding or copying them.
-    pub fn push_raw(&mut self, bytes: Bytes) {
+    pub(crate) fn push_raw(&mut self, bytes: Bytes) {
         self.seal_encoded();
         self.spans.push(Span::Own(bytes));
     }

@@ -8,7 +8,7 @@ use super::*;
 use crate::link::messages::Reached;
 
 /// The epoch of the first leader.
-pub const EPOCH: u32 = 1;
+pub(crate) const EPOCH: u32 = 1;
 
 /// An empty summary of messages.
 pub const NOTHING: [&str; 0] = [];
@@ -29,12 +29,12 @@ pub struct SessionTxn {
 
 impl Harness {
     /// Returns a member that follows member 2 in [`EPOCH`]. Its client has sent the writes 1 and 2.
-    pub fn with_two_writes() -> Harness {
+    pub(crate) fn with_two_writes() -> Harness {
         Harness::with_two_writes_under(Program::Ringkeeper)
     }
 
     /// Like [`with_two_writes`](Harness::with_two_writes), with a leader that runs `program`.
-    pub fn with_two_writes_under(program: Program) -> Harness {
+    pub(crate) fn with_two_writes_under(program: Program) -> Harness {
         let mut harness = Harness::new(THREE_MEMBERS, LocalSessions::Never, None);
         harness.elect_running(2, EPOCH, program);
         let create_session = SessionTxn {
@@ -62,7 +62,7 @@ impl Harness {
     }
 
     /// Closes the connection to the leader.
-    pub fn lose_leader(&mut self) {
+    pub(crate) fn lose_leader(&mut self) {
         let socket = self.leader_socket();
         let now = self.now();
         let closed = FromLink::Closed {
@@ -79,7 +79,7 @@ impl Harness {
     }
 
     /// Like [`elect`](Harness::elect), with a leader that runs `program`.
-    pub fn elect_running(&mut self, leader: u64, epoch: u32, program: Program) {
+    pub(crate) fn elect_running(&mut self, leader: u64, epoch: u32, program: Program) {
         let now = self.now();
         self.replica.on_member_tick(now);
         for from in [2, 3] {
@@ -172,7 +172,7 @@ impl Harness {
     }
 
     /// Moves the session to the connection in `slot`, for a proxy whose last zxid is `seen`.
-    pub fn move_by_proxy(&mut self, slot: u32, seen: Zxid) -> Vec<ToFrontend> {
+    pub(crate) fn move_by_proxy(&mut self, slot: u32, seen: Zxid) -> Vec<ToFrontend> {
         let handshake = Resume {
             moved_after: Some(seen),
             ..resume(conn(slot), SESSION)
@@ -181,7 +181,7 @@ impl Harness {
     }
 
     /// Summarises the messages to the frontend since the last call.
-    pub fn sent_to_frontend(&mut self) -> Vec<String> {
+    pub(crate) fn sent_to_frontend(&mut self) -> Vec<String> {
         let describe = |message| match message {
             ToFrontend::Committed(batch) => {
                 let effect = |next: &Committed| if next.reply_to.is_some() { "reply" } else { "apply" };
@@ -197,7 +197,7 @@ impl Harness {
     }
 
     /// Returns the packets that were sent on `peer` since the last call.
-    pub fn packets_to(&mut self, peer: SocketId, direction: Direction) -> Vec<PeerPacket> {
+    pub(crate) fn packets_to(&mut self, peer: SocketId, direction: Direction) -> Vec<PeerPacket> {
         self.settle();
         let limits = proto::quorum::Limits { data_len_max: 1 << 20 };
         let (unused_link, _) = near(Rc::default());
@@ -216,7 +216,7 @@ impl Harness {
     }
 
     /// Summarises what was sent to the leader on behalf of clients since the last call.
-    pub fn sent_to_leader(&mut self) -> Vec<String> {
+    pub(crate) fn sent_to_leader(&mut self) -> Vec<String> {
         let packets = self
             .packets_to(self.leader_socket(), Direction::FromLearner)
             .into_iter();

@@ -41,7 +41,7 @@ pub(super) struct Pipeline {
 
 impl Pipeline {
     /// Creates the session's znodes. Returns `None` if the connection is lost.
-    pub fn new(session: Session) -> Option<Self> {
+    pub(crate) fn new(session: Session) -> Option<Self> {
         let exchange = Exchange {
             session: session.id(),
             ..Exchange::default()
@@ -63,12 +63,12 @@ impl Pipeline {
     }
 
     /// Returns the handshake with which another connection takes over the session.
-    pub fn resume_handshake(&self) -> Handshake {
+    pub(crate) fn resume_handshake(&self) -> Handshake {
         self.session.resume_handshake()
     }
 
     /// Sends the requests with one write.
-    pub fn send(&mut self, requests: &[Request]) {
+    pub(crate) fn send(&mut self, requests: &[Request]) {
         let mut bytes = Vec::new();
         for request in requests {
             self.exchange.requests.push(*request);
@@ -80,7 +80,7 @@ impl Pipeline {
     }
 
     /// Reads frames until there are as many replies as requests. Returns `false` if the connection closes or is silent.
-    pub fn receive(&mut self) -> bool {
+    pub(crate) fn receive(&mut self) -> bool {
         while self.replies < self.exchange.requests.len() {
             match self.session.connection().receive() {
                 Received::Frame(bytes) => self.on_frame(&bytes),
