@@ -1,7 +1,7 @@
 //! The shell of `ringkeeper cli` and its operations: those of ZooKeeper's zkCli, plus some for whole subtrees and for
-//! monitoring. The subcommands of the binary are in `ringkeeper::command`.
+//! monitoring. The subcommands of the binary are in the crate `command`.
 //!
-//! `shell` reads lines, `words` splits them, `options` parses the arguments, and `operations` runs them. Operations
+//! `interpreter` reads lines, `words` splits them, `options` parses the arguments, and `operations` runs them. Operations
 //! share the state in `session`, format their output with `show` and `table`, report errors with `failure`, and
 //! traverse subtrees with `walk`. `reading` reads their files.
 //!
@@ -13,6 +13,7 @@
 pub mod control;
 mod copier;
 mod failure;
+pub mod interpreter;
 pub mod member_list;
 pub mod member_survey;
 pub mod operations;
@@ -22,7 +23,6 @@ mod reading;
 pub mod records;
 mod sequence;
 pub mod session;
-pub mod shell;
 pub mod show;
 mod staged_acl;
 pub mod table;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use cli::member_list::{self, MemberFileError};
 use client::members::{self, ReconfigPrediction, ReconfigPreview};
 use client::{Client, ClientError};
 use output::outln;
+use shell::member_list::{self, MemberFileError};
 use tree::code::Code;
 use zab::change::MembershipChange;
 

@@ -6,9 +6,6 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::Args;
-use cli::member_list;
-use cli::member_survey::{NON_MEMBER, is_leaderless};
-use cli::table::table;
 use client::connect_string::Address;
 use client::internal::roster::Roster;
 use client::members;
@@ -16,6 +13,9 @@ use client::survey::{ServerStats, server_stats, survey};
 use futures_lite::future;
 use output::{errln, outln};
 use serde_json::json;
+use shell::member_list;
+use shell::member_survey::{NON_MEMBER, is_leaderless};
+use shell::table::table;
 
 use self::lag::Baseline;
 use crate::error::fail;

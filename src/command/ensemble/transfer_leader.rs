@@ -4,14 +4,14 @@ use std::process::ExitCode;
 use std::slice;
 
 use clap::Args;
-use cli::control::{self, ControlError, EFFECT_TIMEOUT_MS, MemberStatus, NO_SESSION};
-use cli::member_survey::is_leaderless;
 use client::connect_string::Address;
 use client::survey::{ServerStats, server_stats, survey};
 use client::{Client, members};
 use futures_lite::future;
 use output::{errln, outln};
 use proto::record::{ControlReply, ControlRequest, NO_MEMBER};
+use shell::control::{self, ControlError, EFFECT_TIMEOUT_MS, MemberStatus, NO_SESSION};
+use shell::member_survey::is_leaderless;
 
 use crate::error::{CommandError, report_exit};
 use crate::exit::Exit;

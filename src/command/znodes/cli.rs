@@ -11,10 +11,10 @@ use std::process::ExitCode;
 
 use backup::browse::{BackupBrowser, SCHEME};
 use clap::Args;
-use cli::session::Cli;
-use cli::shell::{OnFailure, Shell, final_signal};
 use client::internal::SessionConfig;
 use runtime::task_limit::{explain_limit, explain_thread};
+use shell::interpreter::{OnFailure, Shell, final_signal};
+use shell::session::Cli;
 use time_format::duration::{millis, to_millis};
 
 use crate::error::{CommandError, fail, report_exit};

@@ -7,7 +7,6 @@ mod register;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use cli::show::json_line;
 use client::Client;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
@@ -19,6 +18,7 @@ use recipe::instance::Instance;
 use recipe::services::{ServiceListing, list};
 use recipe::view::Depth;
 use serde_json::json;
+use shell::show::json_line;
 
 use super::change::Change;
 use crate::error::CommandError;

@@ -4,7 +4,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use cli::table::table;
 use client::Client;
 use output::terminal::escape_field;
 use output::{errln, outln};
@@ -12,6 +11,7 @@ use recipe::election::{Participant, participants};
 use recipe::lock::{Lock, Mode};
 use recipe::stripes::{STRIPES_MAX, stripe, stripe_path};
 use serde_json::{Value, json};
+use shell::table::table;
 use time_format::dates::log_date;
 use time_format::duration;
 

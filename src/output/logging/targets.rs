@@ -24,7 +24,7 @@ const SERVER_PATHS: &[&str] = &[
 ];
 
 /// The crate of the shell, and the subcommands that work on znodes.
-const CLI_PATHS: &[&str] = &["ringkeeper_cli", "ringkeeper_command::znodes"];
+const CLI_PATHS: &[&str] = &["ringkeeper_shell", "ringkeeper_command::znodes"];
 
 /// Returns the target to print for a module path, or `None` if the path is printed as it is.
 pub(super) fn public_name(module: &str) -> Option<String> {

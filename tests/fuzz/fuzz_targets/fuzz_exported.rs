@@ -2,9 +2,9 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use cli::records::fuzz_exported;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
+use shell::records::fuzz_exported;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, fuzz_exported));
 

@@ -2,9 +2,9 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use cli::shell::fuzz_script;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
+use shell::interpreter::fuzz_script;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, fuzz_script));
 

@@ -1,7 +1,7 @@
 //! Generates docs/reference/commands.md from the clap definitions and the table of `ringkeeper cli` commands.
 
 use clap::{Arg, Command, Id};
-use cli::operations::COMMANDS;
+use shell::operations::COMMANDS;
 
 use super::{check_page, code, table};
 

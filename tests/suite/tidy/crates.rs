@@ -34,7 +34,7 @@ const PRODUCT: [(&str, &str, &[&str]); 35] = [
     ("config", "src/config", &["proto", "tls", "sasl", "tuning"]),
     ("client", "src/client", &["proto", "sasl", "tree", "zab"]),
     ("recipe", "src/recipe", &["client"]),
-    ("cli", "src/cli", &["recipe", "output", "time_format", "user_file"]),
+    ("shell", "src/cli", &["recipe", "output", "time_format", "user_file"]),
     ("load", "src/load", &["client", "net", "output", "time_format"]),
     (
         "backup",
@@ -63,7 +63,11 @@ const PRODUCT: [(&str, &str, &[&str]); 35] = [
         "src/proxy",
         &["client", "http", "metrics", "net", "output", "time_format", "tls"],
     ),
-    ("command", "src/command", &["recover", "proxy", "cli", "load", "backup"]),
+    (
+        "command",
+        "src/command",
+        &["recover", "proxy", "shell", "load", "backup"],
+    ),
     ("ringkeeper", "src", &["command"]),
 ];
 /// The test support library uses no product code, so that it cannot share a bug with it.
@@ -190,7 +194,7 @@ fn crates_stay_clear_of_heavy_dependencies() {
     let rules: [(&str, &[&str]); 6] = [
         ("ringkeeper-client", &of_the_client),
         ("ringkeeper-recipe", &of_the_client),
-        ("ringkeeper-cli", &["glommio-ng", "ringkeeper-server"]),
+        ("ringkeeper-shell", &["glommio-ng", "ringkeeper-server"]),
         ("ringkeeper-proto", &["glommio-ng", "tokio"]),
         ("ringkeeper-server", &of_the_server),
         (SUPPORT, &["ringkeeper-proto", "ringkeeper-ids"]),

@@ -13,13 +13,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use backup::admin_client::{Location, Locator};
-use cli::member_list::id_list;
 use client::connect_string::Address;
 use client::internal::roster::{Roster, list_addresses};
 use client::internal::transport::{self, Stream};
 use client::internal::{Port, diagnose};
 use client::survey::survey;
 use futures_lite::future;
+use shell::member_list::id_list;
 use status::identity::{COMMAND, INSTANCE_HEADER, Identity};
 
 /// The timeout for connecting, and for each read.

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 
 use backup::deletions::{Cause, Deletion, SearchedTimeline, search};
 use backup::point_in_time::format_time_exact;
-use cli::show::one_line;
 use output::{errln, outln};
 use serde_json::json;
+use shell::show::one_line;
 
 use crate::error::CommandError;
 use crate::exit::Exit;

@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 
 use clap::{Arg, Command};
-use cli::operations::{COMMANDS, expects_value};
+use shell::operations::{COMMANDS, expects_value};
 
 /// Returns the program's arguments, with the options of `cli` moved directly after the word `cli`. Arguments of other
 /// subcommands are returned unchanged.
