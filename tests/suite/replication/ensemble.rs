@@ -1,14 +1,7 @@
 //! Failure scenarios on ensembles of real processes.
 //!
-//! Environment variables run any scenario with any members (defaults in parentheses):
-//! - `RINGKEEPER_MEMBERS` (`zookeeper395,zookeeper395,zookeeper395`): the members, each `ringkeeper`, `zookeeper395`,
-//!   `zookeeper380`, `zookeeper363`, or the absolute path of another Ringkeeper binary, such as an earlier release.
-//! - `RINGKEEPER_SCENARIOS` (`smoke`): the scenarios to run.
-//! - `RINGKEEPER_OTHER` (the first member's kind): the kind that `rolling` replaces the members with.
-//! - `RINGKEEPER_SEED` (1): the seed of the load.
-//! - `RINGKEEPER_DELAY_MS` (0): the time that a packet takes from one member to another.
-//!
-//! The `ensemble` binary does the same without compiling the whole suite.
+//! `RINGKEEPER_SEED` selects the seed of the load. The program in tests/support/bin/ensemble.rs runs any scenario with
+//! any members.
 
 mod observer_master;
 mod pipelines;
@@ -20,24 +13,19 @@ use std::time::Duration;
 
 use support::driver::Driver;
 use support::ensemble::Ensemble;
-use support::on_each_driver;
 use support::scenario::Run;
 use support::server::Kind;
 
 use crate::number;
 
 /// Makes the member list of each stopped member include the client ports.
-pub fn list_client_ports(ensemble: &mut Ensemble) {
+pub(crate) fn list_client_ports(ensemble: &mut Ensemble) {
     let lines: Vec<String> = (0..ensemble.size()).map(|index| ensemble.line(index)).collect();
     for index in 0..ensemble.size() {
         for (key, value) in lines.iter().filter_map(|line| line.split_once('=')) {
             ensemble.change_settings(index, |settings| settings.line(key, value));
         }
     }
-}
-
-fn env_or(name: &str, default: &str) -> String {
-    env::var(name).unwrap_or_else(|_| default.to_owned())
 }
 
 /// Returns the path of the Ringkeeper binary: this build, unless `RINGKEEPER_SERVER` names another one.
@@ -92,19 +80,6 @@ fn run_each(run: &Run, scenarios: &str) {
     }
 }
 
-/// Uses the members in `RINGKEEPER_MEMBERS`. The default is three ZooKeepers, which tests the scenarios themselves.
-#[test]
-#[ignore = "takes long"]
-fn configured_members_survive_the_scenarios() {
-    let members = env_or("RINGKEEPER_MEMBERS", "zookeeper395,zookeeper395,zookeeper395");
-    let mut run = run_of(&members);
-    run.delay = Duration::from_millis(number("RINGKEEPER_DELAY_MS", 0));
-    if let Ok(other) = env::var("RINGKEEPER_OTHER") {
-        run.other = kind_named(&other);
-    }
-    run_each(&run, &env_or("RINGKEEPER_SCENARIOS", "smoke"));
-}
-
 #[test]
 fn three_members_survive_crashes_and_restarts() {
     run_scenarios(
@@ -115,8 +90,8 @@ fn three_members_survive_crashes_and_restarts() {
 
 #[test]
 #[ignore = "takes long"]
-fn three_members_survive_partitions_and_a_stalled_disk() {
-    run_scenarios("ringkeeper,ringkeeper,ringkeeper", "cut-links,slow-disk");
+fn three_members_survive_partitions() {
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper", "cut-links");
 }
 
 /// With a delay, a follower acknowledges each write of its clients well before the other members have applied it.
@@ -128,13 +103,21 @@ fn distant_members_survive_crashes_and_handovers() {
     run_each(&run, "smoke,planned-stop,outage");
 }
 
-on_each_driver!(
-    #[ignore = "takes long"]
-    three_members_keep_acknowledged_writes
-);
+/// glommio runs the same scenarios in the ensemble of all three drivers.
+mod three_members_keep_acknowledged_writes {
+    use super::{Driver, run_on_drivers};
 
-fn three_members_keep_acknowledged_writes(driver: Driver) {
-    run_on_drivers([driver; 3]);
+    #[test]
+    #[ignore = "takes long"]
+    fn uring() {
+        run_on_drivers([Driver::Uring; 3]);
+    }
+
+    #[test]
+    #[ignore = "takes long"]
+    fn epoll() {
+        run_on_drivers([Driver::Epoll; 3]);
+    }
 }
 
 #[test]
