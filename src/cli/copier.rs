@@ -64,7 +64,7 @@ pub(super) struct Copier<'p> {
 
 impl<'p> Copier<'p> {
     /// Prepares a copy. If it does not finish, the owner of `acls` must [abandon](StagedAcls::abandon) them.
-    pub fn new(cli: &'p Cli, to: &'p ZnodeLocation, force: bool, acls: &'p mut StagedAcls) -> Copier<'p> {
+    pub(crate) fn new(cli: &'p Cli, to: &'p ZnodeLocation, force: bool, acls: &'p mut StagedAcls) -> Copier<'p> {
         let written = WriteCounts::default();
         let bar = progress("copied");
         Copier {
@@ -81,12 +81,12 @@ impl<'p> Copier<'p> {
     }
 
     /// Creates the target's missing ancestors.
-    pub async fn start(&self) -> Result<(), CliError> {
+    pub(crate) async fn start(&self) -> Result<(), CliError> {
         create_ancestors(&self.to.client, &self.to.path).await
     }
 
     /// Adds a znode. Parents must come before their children.
-    pub async fn push(&mut self, znode: CopiedZnode) -> Result<(), CliError> {
+    pub(crate) async fn push(&mut self, znode: CopiedZnode) -> Result<(), CliError> {
         let CopiedZnode {
             mut record,
             next_sequence,
@@ -128,7 +128,7 @@ impl<'p> Copier<'p> {
     }
 
     /// Completes the copy, and returns the totals.
-    pub async fn finish(mut self) -> Result<WriteCounts, CliError> {
+    pub(crate) async fn finish(mut self) -> Result<WriteCounts, CliError> {
         self.flush().await?;
         self.bar.set_message("restoring sequence counters and ACLs; copied");
         self.target().while_responsive(self.restore_counters()).await?;

@@ -66,12 +66,12 @@ struct Seed {
 
 impl MemberReport {
     /// Returns the member's id, or its name if the id is unknown.
-    pub fn label(&self) -> String {
+    pub(crate) fn label(&self) -> String {
         self.id.map_or_else(|| self.name.clone(), |id| id.to_string())
     }
 
     /// Returns the problem as a sentence that names the server.
-    pub fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         let problem = self.problem.as_ref()?;
         let server = match self.id {
             Some(id) => format!("member {id} ({})", self.name),
@@ -127,7 +127,7 @@ impl MemberReport {
 
 impl MemberSurvey {
     /// Prepares a survey. If the connect string has several servers, it opens a session with each.
-    pub fn new(cli: &Cli) -> MemberSurvey {
+    pub(crate) fn new(cli: &Cli) -> MemberSurvey {
         let owns_sessions = cli.target.servers.len() > 1;
         let seed = |address: &Address| {
             let client = if owns_sessions {
@@ -152,7 +152,7 @@ impl MemberSurvey {
 
     /// Asks every member for the client of `session`, or for its busiest clients with [`control::NO_SESSION`]. A report
     /// may list other clients too.
-    pub async fn ask(&mut self, session: i64) -> Vec<MemberReport> {
+    pub(crate) async fn ask(&mut self, session: i64) -> Vec<MemberReport> {
         let addresses: Vec<Address> = self.seeds.iter().map(|seed| seed.address.clone()).collect();
         let mut reports = Vec::<MemberReport>::new();
         let mut config = None;
@@ -194,7 +194,7 @@ impl MemberSurvey {
     }
 
     /// Closes the survey's own sessions.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         if !self.owns_sessions {
             return;
         }

@@ -9,7 +9,7 @@ use time_format::duration::{DurationError, to_millis};
 use crate::failure::CliError;
 
 /// An option's name, and whether it takes a value.
-pub type OptionSpec = (&'static str, bool);
+pub(crate) type OptionSpec = (&'static str, bool);
 
 /// The version with which a request applies to any version of a znode.
 pub(crate) const ANY_VERSION: i32 = -1;
@@ -67,7 +67,7 @@ impl From<OptionError> for CliError {
 
 /// The parsed options and arguments of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ParsedArgs {
+pub(crate) struct ParsedArgs {
     options: Vec<(&'static str, String)>,
     /// The positional arguments.
     pub words: Vec<String>,
@@ -78,7 +78,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// An option is unknown, its value is missing, or there are too many.
-    pub fn parse(words: &[String], known: &[OptionSpec]) -> Result<ParsedArgs, OptionError> {
+    pub(crate) fn parse(words: &[String], known: &[OptionSpec]) -> Result<ParsedArgs, OptionError> {
         let mut args = ParsedArgs::default();
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -130,12 +130,12 @@ impl ParsedArgs {
     }
 
     /// Returns whether an option was given.
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.value(name).is_some()
     }
 
     /// Returns an option's value. If the option was repeated, the last value is used.
-    pub fn value(&self, name: &str) -> Option<&str> {
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.options
             .iter()
             .rev()
@@ -196,7 +196,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// The value is not a valid number.
-    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, OptionError> {
+    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, OptionError> {
         let Some(value) = self.value(name) else {
             return Ok(None);
         };

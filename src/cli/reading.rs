@@ -52,7 +52,7 @@ pub(super) struct TextLines<R> {
 
 impl<R: Read> TextLines<R> {
     /// Creates a reader that starts at line 1.
-    pub fn new(from: R) -> TextLines<R> {
+    pub(crate) fn new(from: R) -> TextLines<R> {
         TextLines {
             reader: BufReader::new(from),
             number: 0,
@@ -60,7 +60,7 @@ impl<R: Read> TextLines<R> {
     }
 
     /// Returns the next line with its line ending, or `None` at the end of the input.
-    pub fn next(&mut self) -> Result<Option<String>, LineError> {
+    pub(crate) fn next(&mut self) -> Result<Option<String>, LineError> {
         self.number += 1;
         self.read().map_err(|source| LineError {
             number: self.number,

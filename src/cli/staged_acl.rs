@@ -45,7 +45,7 @@ impl StagedAcls {
     ///
     /// An ACL with the `auth` scheme is always staged. The server expands that scheme to all identities of the second
     /// session, which include the random password, so the resulting entry must be removed afterwards too.
-    pub async fn stage(
+    pub(crate) async fn stage(
         &mut self,
         cli: &Cli,
         to: &ZnodeLocation,
@@ -73,7 +73,7 @@ impl StagedAcls {
     }
 
     /// Removes the staged entries, and closes the second session. Returns whether any znode had such entries.
-    pub async fn restore(&mut self) -> Result<bool, CliError> {
+    pub(crate) async fn restore(&mut self) -> Result<bool, CliError> {
         let Some(to) = &self.target else { return Ok(false) };
         let mut was_staged = false;
         for batch in self.paths.chunks(BATCH_LEN) {
@@ -84,7 +84,7 @@ impl StagedAcls {
     }
 
     /// Restores the ACLs after a command has failed or was interrupted, and adds the outcome to its error.
-    pub async fn abandon(mut self, error: CliError) -> CliError {
+    pub(crate) async fn abandon(mut self, error: CliError) -> CliError {
         let Some(client) = self.target.as_ref().map(|to| to.client.clone()) else {
             return error;
         };

@@ -6,7 +6,7 @@ const WORDS_MAX: usize = 100_000;
 /// A line has too many words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the line has more than the limit of {WORDS_MAX} words; quote a value that contains spaces")]
-pub struct TooManyWords;
+pub(crate) struct TooManyWords;
 
 /// Splits `line` at ASCII whitespace. A word that starts with a quote extends to the next matching quote, and may
 /// contain whitespace. A quote without a match is ignored.
@@ -15,7 +15,7 @@ pub struct TooManyWords;
 ///
 /// # Errors
 /// The line has too many words.
-pub fn words(line: &str) -> Result<Vec<String>, TooManyWords> {
+pub(crate) fn words(line: &str) -> Result<Vec<String>, TooManyWords> {
     let mut words = Vec::new();
     let mut rest = line.trim_matches(is_blank);
     while let Some(first) = rest.chars().next() {
@@ -43,7 +43,7 @@ pub fn words(line: &str) -> Result<Vec<String>, TooManyWords> {
 
 /// Quotes `word` if necessary, so that [`words`] parses it back unchanged. Double quotes are used unless the word
 /// contains one.
-pub fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     let is_plain = !word.is_empty() && !word.contains(is_blank) && !word.starts_with(['"', '\'', '#']);
     if is_plain {
         word.to_owned()

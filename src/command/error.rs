@@ -34,7 +34,7 @@ pub(super) use log_failure;
 
 /// Why a command failed, and its exit code if that differs from the default.
 #[derive(Debug)]
-pub struct CommandError {
+pub(crate) struct CommandError {
     /// The exit code, if it is not the general one for a failure.
     pub code: Option<u8>,
     /// The message for the user.
@@ -43,7 +43,7 @@ pub struct CommandError {
 
 impl CommandError {
     /// Creates an error with a specific exit code.
-    pub fn new(code: u8, text: impl Into<String>) -> CommandError {
+    pub(crate) fn new(code: u8, text: impl Into<String>) -> CommandError {
         CommandError {
             code: Some(code),
             text: text.into(),
@@ -51,7 +51,7 @@ impl CommandError {
     }
 
     /// Creates an error with the general exit code for a failure.
-    pub fn other(message: impl Display) -> CommandError {
+    pub(crate) fn other(message: impl Display) -> CommandError {
         CommandError::from(message.to_string())
     }
 

@@ -46,7 +46,7 @@ use direct::DirectChild;
 use message::{JobReport, SupervisorOrder};
 use running::RunningJob;
 use signals::ReceivedSignal;
-pub use supervisor::supervise_if_asked;
+pub(crate) use supervisor::supervise_if_asked;
 
 /// Exit codes for failures other than the command's own. They match those of timeout(1) and env(1).
 const TIMED_OUT: u8 = 124;
@@ -64,7 +64,7 @@ const SLOW_COMMAND: Duration = Duration::from_secs(60);
 
 /// The input that is passed to a command.
 #[derive(Debug, Default)]
-pub struct CommandInput {
+pub(crate) struct CommandInput {
     /// Data for the command's stdin. With `None`, it inherits this process's stdin.
     pub input: Option<Vec<u8>>,
     /// Additional environment variables.
@@ -73,7 +73,7 @@ pub struct CommandInput {
 
 /// The time limit of a command, which the user can set.
 #[derive(Clone, Copy, Debug)]
-pub struct TimeLimit {
+pub(crate) struct TimeLimit {
     /// The option that sets it, for messages.
     pub option: &'static str,
     /// `None` if the option was not given.
@@ -81,7 +81,7 @@ pub struct TimeLimit {
 }
 
 /// A session that acquires a resource and runs commands while holding it.
-pub struct Job<'a> {
+pub(crate) struct Job<'a> {
     /// The job's session.
     pub client: &'a Client,
     arguments: &'a ClientArguments,
@@ -104,7 +104,7 @@ enum WaitOutcome<T> {
 
 impl Job<'_> {
     /// Runs `work` with a new session, and returns its exit code. `timeout` limits each [`wait`](Job::wait).
-    pub fn execute(
+    pub(crate) fn execute(
         arguments: &ClientArguments,
         timeout: Option<Duration>,
         work: impl AsyncFnOnce(&mut Job<'_>) -> Result<u8, CommandError>,
@@ -157,7 +157,7 @@ impl Job<'_> {
     }
 
     /// Returns the deadline for a wait that starts now.
-    pub fn deadline(&self) -> Option<Millis> {
+    pub(crate) fn deadline(&self) -> Option<Millis> {
         self.timeout
             .map(|timeout| self.client.now().plus(duration::to_millis(timeout)))
     }
@@ -168,12 +168,12 @@ impl Job<'_> {
     }
 
     /// Returns whether the resource of the last command was lost, or could not be renewed in time.
-    pub fn has_lost(&self) -> bool {
+    pub(crate) fn has_lost(&self) -> bool {
         self.has_lost
     }
 
     /// Waits for `acquisition`, which returns `None` on timeout. `timeout_message` then provides the error message.
-    pub async fn wait<T>(
+    pub(crate) async fn wait<T>(
         &mut self,
         acquisition: impl Future<Output = Result<Option<T>, ClientError>>,
         timeout_message: impl FnOnce() -> String,
@@ -330,7 +330,7 @@ impl Job<'_> {
 
     /// Runs a command that holds no resource, and waits for it to exit. Processes that it leaves running are not waited
     /// for.
-    pub async fn command(&mut self, command: &[String], input: CommandInput) -> Result<u8, CommandError> {
+    pub(crate) async fn command(&mut self, command: &[String], input: CommandInput) -> Result<u8, CommandError> {
         let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
         let report = self.forward_until(report, |signal| direct.forward(signal)).await;
         exit_code(report, command)
@@ -479,7 +479,7 @@ impl Job<'_> {
     }
 
     /// Runs a final cleanup request with a timeout. If no server is reachable, the session's expiry cleans up instead.
-    pub async fn clean_up(&self, request: impl Future<Output = ()>) {
+    pub(crate) async fn clean_up(&self, request: impl Future<Output = ()>) {
         let deadline = self.client.now().plus(RESPONSE_TIMEOUT_MS);
         future::or(request, self.client.sleep_until(deadline)).await;
     }
@@ -547,7 +547,7 @@ fn to_exit_code(code: i32) -> u8 {
 }
 
 /// Returns the host name and process id, which identify the owner in a recipe's znodes.
-pub fn owner() -> String {
+pub(crate) fn owner() -> String {
     let system = rustix::system::uname();
     format!("{} {}", system.nodename().to_string_lossy(), std::process::id())
 }

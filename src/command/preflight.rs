@@ -73,7 +73,7 @@ pub(crate) fn exit_for(findings: &[Finding]) -> Option<Exit> {
 ///
 /// # Errors
 /// The same errors as when the server starts.
-pub fn inspect(config: &Config) -> Result<(), RunError> {
+pub(crate) fn inspect(config: &Config) -> Result<(), RunError> {
     runtime::run_with_files(recovery::inspect(config))?
 }
 

@@ -21,7 +21,7 @@ const NEVER_IGNORED: [i32; 3] = [SIGINT, SIGTERM, SIGCHLD];
 
 /// Catches SIGTERM and SIGINT, and returns a stream of them. SIGHUP is not caught, so that nohup(1) keeps working for
 /// this process and its children.
-pub fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
+pub(crate) fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let (sender, receiver) = mpsc::unbounded();
     let pass_on = move || {

@@ -114,7 +114,7 @@ const ONE_WORD: &[OneWord] = &[
 
 impl Fallback {
     /// Describes the value that `key` gets, and its consequence if the value alone does not make that clear.
-    pub fn describe(&self, key: &Key) -> String {
+    pub(crate) fn describe(&self, key: &Key) -> String {
         let used = match (self, key.default) {
             (Fallback::Value(value), _) => format!("using {value}"),
             (Fallback::Default, Some(default)) => format!("using the default, {default}"),

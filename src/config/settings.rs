@@ -104,7 +104,7 @@ impl Settings {
     }
 
     /// Records a value that is not a setting, but is displayed with the settings.
-    pub fn note(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
+    pub(crate) fn note(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
         self.noted.push(EffectiveSetting {
             key: name.to_owned(),
             value: value.to_string(),
@@ -113,26 +113,26 @@ impl Settings {
     }
 
     /// Returns whether `name` was set to a usable value.
-    pub fn is_set(&self, name: &str) -> bool {
+    pub(crate) fn is_set(&self, name: &str) -> bool {
         self.set.contains_key(name)
     }
 
     /// Returns whether `name` is set to a value other than false or 0.
-    pub fn is_on(&self, name: &str) -> bool {
+    pub(crate) fn is_on(&self, name: &str) -> bool {
         self.set
             .get(name)
             .is_some_and(|setting| !matches!(setting.value, Value::Bool(false) | Value::Int(0)))
     }
 
     /// Returns where `name` was set.
-    pub fn origin(&self, name: &str) -> Origin {
+    pub(crate) fn origin(&self, name: &str) -> Origin {
         self.set
             .get(name)
             .map_or(Origin::Default, |setting| setting.origin.clone())
     }
 
     /// Returns the settings whose names begin with `prefix`, sorted by name.
-    pub fn family<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = FamilyLine<'a>> + 'a {
+    pub(crate) fn family<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = FamilyLine<'a>> + 'a {
         self.set.range(prefix.to_owned()..).map_while(move |(name, setting)| {
             Some(FamilyLine {
                 suffix: name.strip_prefix(prefix)?,
@@ -162,12 +162,12 @@ impl Settings {
     }
 
     /// Returns an integer setting that has a default, and whose key's range fits in `T`.
-    pub fn int<T: TryFrom<i64>>(&self, name: &str) -> T {
+    pub(crate) fn int<T: TryFrom<i64>>(&self, name: &str) -> T {
         self.int_if_set(name).expect("the key has a default")
     }
 
     /// Returns an integer setting whose range fits in a `u32`, as most do.
-    pub fn u32(&self, name: &str) -> u32 {
+    pub(crate) fn u32(&self, name: &str) -> u32 {
         self.int(name)
     }
 
@@ -178,7 +178,7 @@ impl Settings {
     }
 
     /// Returns a decimal setting.
-    pub fn decimal(&self, name: &str) -> f64 {
+    pub(crate) fn decimal(&self, name: &str) -> f64 {
         match self.value(name) {
             Some(Value::Decimal(number)) => number,
             other => unreachable!("{name} is a number with a default, not {other:?}"),
@@ -186,7 +186,7 @@ impl Settings {
     }
 
     /// Returns a boolean setting.
-    pub fn bool(&self, name: &str) -> bool {
+    pub(crate) fn bool(&self, name: &str) -> bool {
         match self.value(name) {
             Some(Value::Bool(truth)) => truth,
             other => unreachable!("{name} is a boolean with a default, not {other:?}"),
@@ -202,7 +202,7 @@ impl Settings {
     }
 
     /// Returns a text setting that has a default.
-    pub fn text(&self, name: &str) -> Box<str> {
+    pub(crate) fn text(&self, name: &str) -> Box<str> {
         self.text_if_set(name).expect("the key has a default")
     }
 
@@ -236,7 +236,7 @@ impl Settings {
     }
 
     /// Displays `name` as `value` from now on. This is for defaults that depend on other settings.
-    pub fn resolve(&mut self, name: &'static str, value: impl fmt::Display) {
+    pub(crate) fn resolve(&mut self, name: &'static str, value: impl fmt::Display) {
         let resolved = Resolved {
             text: value.to_string(),
             origin: None,
@@ -254,12 +254,12 @@ impl Settings {
     }
 
     /// Adds a problem about `name`, located where it was set.
-    pub fn problem(&mut self, name: &str, text: impl Into<String>) {
+    pub(crate) fn problem(&mut self, name: &str, text: impl Into<String>) {
         self.problem_at(&self.origin(name), name, text);
     }
 
     /// Adds the problem that the required setting `name` is not set. The message names a key that may be meant for it.
-    pub fn missing(&mut self, name: &str, text: impl Into<String>) {
+    pub(crate) fn missing(&mut self, name: &str, text: impl Into<String>) {
         let mut text = text.into();
         let candidates = self.unknown_names.iter();
         let likely = candidates.filter(|(unknown, _)| keys::may_mean(unknown, name));
@@ -277,7 +277,7 @@ impl Settings {
     }
 
     /// Adds a warning about `name`, located where it was set.
-    pub fn warning(&mut self, name: &str, text: impl Into<String>) {
+    pub(crate) fn warning(&mut self, name: &str, text: impl Into<String>) {
         self.warning_at(&self.origin(name), name, text);
     }
 

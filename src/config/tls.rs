@@ -90,7 +90,7 @@ pub struct TlsStores {
 
 /// The location and password of a store.
 #[derive(Clone, Debug, PartialEq)]
-pub struct StoreFile {
+pub(crate) struct StoreFile {
     pub(super) path: PathBuf,
     pub(super) password: Password,
     /// Whether the configured type or the file name indicates BCFKS. The content does not reveal that format,

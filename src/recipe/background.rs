@@ -38,7 +38,7 @@ struct Status<T> {
 
 impl<T: Send + 'static> Background<T> {
     /// Runs `task` until it fails or is cancelled, and then `cleanup`. Both must use a background handle of the client.
-    pub fn spawn<F: Future<Output = Result<Infallible, ClientError>> + Send + 'static>(
+    pub(crate) fn spawn<F: Future<Output = Result<Infallible, ClientError>> + Send + 'static>(
         client: &Client,
         state: T,
         task: impl FnOnce(Arc<Shared<T>>) -> F,
@@ -73,12 +73,12 @@ impl<T: Send + 'static> Background<T> {
     }
 
     /// Returns the handle with which the task was spawned.
-    pub fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &Client {
         &self.client
     }
 
     /// Returns the error with which the task has failed, if it has.
-    pub fn check(&self) -> Result<(), ClientError> {
+    pub(crate) fn check(&self) -> Result<(), ClientError> {
         match &self.shared.lock().error {
             Some(error) => Err(error.clone()),
             None => Ok(()),
@@ -86,17 +86,17 @@ impl<T: Send + 'static> Background<T> {
     }
 
     /// Reads the state.
-    pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         self.shared.read(read)
     }
 
     /// Changes the state, and wakes the task if it waits for that.
-    pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         self.shared.update(change)
     }
 
     /// Waits until `check` returns a value, or the task has ended.
-    pub async fn when<R>(&self, mut check: impl FnMut(&mut T) -> Option<R>) -> Result<R, ClientError> {
+    pub(crate) async fn when<R>(&self, mut check: impl FnMut(&mut T) -> Option<R>) -> Result<R, ClientError> {
         loop {
             // Register for changes and check whether the task has ended before reading the state. In the other order,
             // the task could make its last update and end just after the read, and that update would be missed.
@@ -121,7 +121,7 @@ impl<T: Send + 'static> Background<T> {
     }
 
     /// Cancels the task, and waits for its cleanup.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         self.cancel.close();
         closed(&self.finished).await;
     }
@@ -129,19 +129,19 @@ impl<T: Send + 'static> Background<T> {
 
 impl<T> Shared<T> {
     /// Reads the state.
-    pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         read(&self.lock().state)
     }
 
     /// Changes the state, and wakes the waiters.
-    pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let result = change(&mut self.lock().state);
         self.changed.notify(usize::MAX);
         result
     }
 
     /// Waits until the state satisfies `is_wanted`.
-    pub async fn until(&self, is_wanted: impl Fn(&T) -> bool) {
+    pub(crate) async fn until(&self, is_wanted: impl Fn(&T) -> bool) {
         loop {
             let changed = self.changed.listen();
             if self.read(&is_wanted) {

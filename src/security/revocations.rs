@@ -105,11 +105,11 @@ struct CheckRequest {
 
 /// A handle to the thread that checks revocations.
 #[derive(Clone, Debug)]
-pub struct Revocations(UnboundedSender<CheckRequest>);
+pub(crate) struct Revocations(UnboundedSender<CheckRequest>);
 
 impl Revocations {
     /// Starts the thread. Returns `None` if revocation checks are disabled.
-    pub fn start(policy: Revocation) -> Option<Revocations> {
+    pub(crate) fn start(policy: Revocation) -> Option<Revocations> {
         if policy == Revocation::Ignored {
             return None;
         }
@@ -135,7 +135,7 @@ impl Revocations {
     ///
     /// # Cancel safety
     /// If cancelled, a fetch in progress continues and its result is cached.
-    pub async fn check(
+    pub(crate) async fn check(
         &self,
         chain: Vec<CertificateDer<'static>>,
         contents: Arc<StoreContents>,
@@ -144,7 +144,7 @@ impl Revocations {
     }
 
     /// Checks that no certificate of a client's or a server's chain is revoked. See [`Self::check`] for the errors.
-    pub async fn check_for(
+    pub(crate) async fn check_for(
         &self,
         chain: Vec<CertificateDer<'static>>,
         purpose: Purpose,

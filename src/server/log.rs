@@ -60,7 +60,7 @@ const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 const APPEND_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The state shared by the log role's tasks.
-pub struct LogTasks<D: Disk = OsDisk> {
+pub(crate) struct LogTasks<D: Disk = OsDisk> {
     /// The log.
     pub log: Rc<ServerLog<D>>,
     /// Executes the disk operations that only ensemble members need, on the log and the epochs.

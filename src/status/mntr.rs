@@ -138,7 +138,7 @@ pub(crate) struct QuotaSums(BTreeMap<String, [Option<i64>; QUOTA_METRICS.len()]>
 
 impl QuotaSums {
     /// Adds the quota of `path`. A hard limit takes precedence over a soft one.
-    pub fn add(&mut self, path: &str, limits: &[u8], usage: &[u8]) {
+    pub(crate) fn add(&mut self, path: &str, limits: &[u8], usage: &[u8]) {
         // Such a path belongs to the limits or the usage of another quota.
         if path.contains("/zookeeper_") {
             return;
@@ -164,7 +164,7 @@ impl QuotaSums {
     }
 
     /// Writes the `mntr` lines of every namespace that has a quota.
-    pub fn write(&self, out: &mut String) {
+    pub(crate) fn write(&self, out: &mut String) {
         for (namespace, sums) in &self.0 {
             for (name, sum) in QUOTA_METRICS.iter().zip(sums) {
                 // ZooKeeper reports -1 if there is no limit.

@@ -12,7 +12,7 @@ use mimalloc as _;
 // - any thread may call it at any time, as it releases only memory that is free.
 unsafe extern "C" {
     /// Returns free memory to the operating system. For a gigabyte, this takes hundreds of milliseconds.
-    pub safe fn mi_collect(force: bool);
+    pub(crate) safe fn mi_collect(force: bool);
 }
 
 /// Makes the allocator return its free memory to the operating system.

@@ -17,12 +17,12 @@ use rustls::{
 };
 
 /// A substitute for the authentication tag.
-pub const TAG: u8 = 0xa5;
+pub(crate) const TAG: u8 = 0xa5;
 
 const KEY_LEN: usize = 16;
 
 /// For TLS 1.2, with ECDSA certificates.
-pub static TLS12: LazyLock<Tls12CipherSuite> = LazyLock::new(|| {
+pub(crate) static TLS12: LazyLock<Tls12CipherSuite> = LazyLock::new(|| {
     let SupportedCipherSuite::Tls12(real) = TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 else {
         unreachable!("it is a TLS 1.2 suite")
     };
@@ -36,7 +36,7 @@ pub static TLS12: LazyLock<Tls12CipherSuite> = LazyLock::new(|| {
 });
 
 /// For TLS 1.3.
-pub static TLS13: LazyLock<Tls13CipherSuite> = LazyLock::new(|| {
+pub(crate) static TLS13: LazyLock<Tls13CipherSuite> = LazyLock::new(|| {
     let real = TLS13_AES_128_GCM_SHA256.tls13().expect("it is a TLS 1.3 suite");
     Tls13CipherSuite {
         common: CipherSuiteCommon { ..real.common },

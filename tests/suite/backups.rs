@@ -1,9 +1,9 @@
 //! Copies of a server's data: backups, restores, and imports from and exports to ZooKeeper.
 
-pub mod backup;
+pub(crate) mod backup;
 mod backup_damage;
 mod backup_source;
-pub mod gaps;
+pub(crate) mod gaps;
 mod import;
 mod interrupted;
 mod java_data;

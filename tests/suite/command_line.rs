@@ -2,14 +2,14 @@
 //!
 //! A command that serves another subject, such as `backup` or `lock`, is tested with that subject.
 
-pub mod assertions;
+pub(crate) mod assertions;
 mod cli;
 mod cli_transfer;
-pub mod commands;
+pub(crate) mod commands;
 mod dev;
-pub mod exit_code;
-pub mod frames;
-pub mod interceptor;
+pub(crate) mod exit_code;
+pub(crate) mod frames;
+pub(crate) mod interceptor;
 mod json_zxids;
 mod load;
 mod load_access;
@@ -17,6 +17,6 @@ mod load_report;
 mod load_shared;
 mod refusals;
 mod shared_options;
-pub mod suggested_commands;
+pub(crate) mod suggested_commands;
 mod user_files;
 mod wrong_port;

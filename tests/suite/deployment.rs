@@ -2,7 +2,7 @@
 
 mod chart;
 mod config_files;
-pub mod container;
+pub(crate) mod container;
 mod file_modes;
 mod kubernetes;
 mod package;

@@ -9,6 +9,6 @@ mod file_mistakes;
 mod file_systems;
 mod healing;
 mod kill9;
-pub mod saved;
+pub(crate) mod saved;
 mod scrubbing;
 mod snapshots;

@@ -3,7 +3,7 @@
 //! A test that depends on timers, and needs neither ZooKeeper, TLS nor a command, belongs in `tests/sim/scenario`.
 
 mod early_commit;
-pub mod ensemble;
+pub(crate) mod ensemble;
 mod growing;
 mod heartbeats;
 mod large_values;

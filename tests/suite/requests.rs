@@ -5,7 +5,7 @@ mod data_limit;
 mod defects;
 mod differential;
 mod keeper_extensions;
-pub mod layouts;
+pub(crate) mod layouts;
 mod old_trees;
 mod overload;
 mod protocol;

@@ -1,10 +1,10 @@
 //! Authentication, encryption and auditing: SASL, TLS, access to the admin port, and the audit log.
 
-pub mod admin_access;
+pub(crate) mod admin_access;
 mod audit;
 mod revoked;
 mod sasl;
 mod session_passwords;
-pub mod tls;
+pub(crate) mod tls;
 mod tls_matrix;
 mod tls_records;

@@ -27,14 +27,14 @@ const HEADER_LEN: usize = 16;
 
 /// What went wrong for one or more clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Failures {
+pub(crate) struct Failures {
     pub errors: u32,
     pub lost_connections: u32,
 }
 
 impl Failures {
     /// Returns an error that names `action`, if there was any failure.
-    pub fn require_none(self, action: &str) -> io::Result<()> {
+    pub(crate) fn require_none(self, action: &str) -> io::Result<()> {
         if self == Failures::default() {
             return Ok(());
         }
@@ -56,7 +56,7 @@ impl AddAssign for Failures {
 }
 
 /// One session.
-pub struct Client<'c> {
+pub(crate) struct Client<'c> {
     members: &'c [SocketAddr],
     /// The handshake for the next connection.
     handshake: Handshake,
@@ -67,7 +67,7 @@ pub struct Client<'c> {
 
 impl<'c> Client<'c> {
     /// Creates a client that is not connected.
-    pub fn new(members: &'c [SocketAddr]) -> Self {
+    pub(crate) fn new(members: &'c [SocketAddr]) -> Self {
         Self {
             members,
             handshake: Handshake::default(),
@@ -78,7 +78,7 @@ impl<'c> Client<'c> {
     }
 
     /// Runs the steps, unless the connection is lost.
-    pub fn run(&mut self, steps: &[Step]) {
+    pub(crate) fn run(&mut self, steps: &[Step]) {
         for step in steps {
             if self.failures.lost_connections == 0 && self.step(step).is_err() {
                 self.failures.lost_connections = 1;
@@ -88,7 +88,7 @@ impl<'c> Client<'c> {
     }
 
     /// Closes the session, and returns the failures before that. ZooKeeper may close the connection without a reply.
-    pub fn close(mut self) -> Failures {
+    pub(crate) fn close(mut self) -> Failures {
         let failures = self.failures;
         let mut batch = Batch::new(AT_ONCE);
         batch.push(CLOSE_XID, &Request::new(opcode::CLOSE_SESSION, Vec::new()));

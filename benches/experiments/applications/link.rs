@@ -12,20 +12,20 @@ use support::namespace::{Kind, Namespace};
 use support::needs;
 
 /// The address at which the clients reach the servers.
-pub const SERVERS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 1);
+pub(crate) const SERVERS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 1);
 const CLIENTS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 78, 0, 2);
 /// The queue has room for what all sockets pass to it, so that no packet is lost.
 const SHAPER: &str = "tbf rate 400mbit burst 256kb limit 256mb";
 
 /// The link and its two ends.
-pub struct Link {
+pub(crate) struct Link {
     servers: Namespace,
     clients: Namespace,
 }
 
 impl Link {
     /// Creates the link. Panics if that is not permitted.
-    pub fn new() -> Link {
+    pub(crate) fn new() -> Link {
         needs::root();
         needs::programs(&["ip", "tc"]);
         let script = format!(
@@ -44,12 +44,12 @@ impl Link {
     }
 
     /// Moves this thread to the servers' end. The threads and processes that it starts later are there too.
-    pub fn enter_servers(&self) -> io::Result<()> {
+    pub(crate) fn enter_servers(&self) -> io::Result<()> {
         enter(&self.servers)
     }
 
     /// Moves this thread to the clients' end.
-    pub fn enter_clients(&self) -> io::Result<()> {
+    pub(crate) fn enter_clients(&self) -> io::Result<()> {
         enter(&self.clients)
     }
 }

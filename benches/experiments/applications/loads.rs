@@ -22,7 +22,7 @@ const CLICKHOUSE_THREADS: usize = 128;
 const URL_LEN: usize = 1_000;
 
 /// Clients that act at the same time.
-pub struct Load {
+pub(crate) struct Load {
     pub name: &'static str,
     pub route: Route,
     pub clients: Vec<Script>,
@@ -32,14 +32,14 @@ pub struct Load {
 
 /// How clients reach the servers.
 #[derive(Clone, Copy)]
-pub enum Route {
+pub(crate) enum Route {
     Loopback,
     /// Over the link of limited rate.
     Link,
 }
 
 /// Returns all loads, and adds the znodes that they need.
-pub fn all(znodes: &mut Znodes, scale: Scale) -> Vec<Load> {
+pub(crate) fn all(znodes: &mut Znodes, scale: Scale) -> Vec<Load> {
     vec![
         clickhouse_logs("ClickHouse, logs of 1,000", 1_000, znodes, scale),
         clickhouse_logs("ClickHouse, logs of 1,100", 1_100, znodes, scale),

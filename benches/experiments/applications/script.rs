@@ -7,20 +7,20 @@ use std::time::Duration;
 use support::wire::{self, ANY_VERSION, Writer, frame, length, opcode, record};
 
 /// The index of the leader.
-pub const LEADER: usize = 0;
+pub(crate) const LEADER: usize = 0;
 /// The index of a follower.
-pub const FOLLOWER: usize = 1;
+pub(crate) const FOLLOWER: usize = 1;
 /// The window of a client that sends all its requests without waiting.
-pub const AT_ONCE: usize = usize::MAX;
+pub(crate) const AT_ONCE: usize = usize::MAX;
 /// The window of a client that waits for each reply.
-pub const ONE_BY_ONE: usize = 1;
+pub(crate) const ONE_BY_ONE: usize = 1;
 /// Whether a read sets a watch.
-pub const WATCH: bool = true;
-pub const NO_WATCH: bool = false;
+pub(crate) const WATCH: bool = true;
+pub(crate) const NO_WATCH: bool = false;
 
 /// A request without its xid.
 #[derive(Clone)]
-pub struct Request {
+pub(crate) struct Request {
     op: i32,
     record: Vec<u8>,
     children: Option<Children>,
@@ -28,7 +28,7 @@ pub struct Request {
 
 /// The number of children that a list must return.
 #[derive(Clone, Copy)]
-pub enum Children {
+pub(crate) enum Children {
     Exactly(usize),
     /// The list races with the multi that creates them.
     NoneOr(usize),
@@ -36,7 +36,7 @@ pub enum Children {
 
 /// What a reply must match.
 #[derive(Clone, Copy)]
-pub struct Expected {
+pub(crate) struct Expected {
     pub xid: i32,
     pub op: i32,
     /// `None` unless the request is a list.
@@ -45,7 +45,7 @@ pub struct Expected {
 
 /// The steps of one client.
 #[derive(Default)]
-pub struct Script {
+pub(crate) struct Script {
     steps: Vec<Step>,
     /// The number of steps before the measurement begins.
     prepared: usize,
@@ -53,7 +53,7 @@ pub struct Script {
 }
 
 /// One step. The next begins when it is complete.
-pub enum Step {
+pub(crate) enum Step {
     /// Connects to a member, and opens or resumes the session.
     Connect(usize),
     /// Sends requests, and waits for their replies.
@@ -69,7 +69,7 @@ pub enum Step {
 
 /// Encoded requests.
 #[derive(Default)]
-pub struct Batch {
+pub(crate) struct Batch {
     bytes: Vec<u8>,
     /// The offset at which each request ends.
     ends: Vec<usize>,
@@ -80,7 +80,7 @@ pub struct Batch {
 
 impl Request {
     /// Returns a request that is not a list.
-    pub fn new(op: i32, record: Vec<u8>) -> Request {
+    pub(crate) fn new(op: i32, record: Vec<u8>) -> Request {
         Request {
             op,
             record,
@@ -95,7 +95,7 @@ impl Request {
 
 impl Children {
     /// Returns whether a list may have `count` children.
-    pub fn allows(self, count: i32) -> bool {
+    pub(crate) fn allows(self, count: i32) -> bool {
         match self {
             Children::Exactly(all) => count == length(all),
             Children::NoneOr(all) => count == 0 || count == length(all),
@@ -105,18 +105,18 @@ impl Children {
 
 impl Script {
     /// Returns a script that opens a session at `member`.
-    pub fn at(member: usize) -> Script {
+    pub(crate) fn at(member: usize) -> Script {
         Script::default().then(Step::Connect(member))
     }
 
     /// Adds a step.
-    pub fn then(mut self, step: Step) -> Script {
+    pub(crate) fn then(mut self, step: Step) -> Script {
         self.steps.push(step);
         self
     }
 
     /// Adds requests, of which at most `window` are unanswered.
-    pub fn send(mut self, window: usize, requests: impl IntoIterator<Item = Request>) -> Script {
+    pub(crate) fn send(mut self, window: usize, requests: impl IntoIterator<Item = Request>) -> Script {
         let mut batch = Batch::new(window);
         for request in requests {
             self.last_xid += 1;
@@ -126,7 +126,7 @@ impl Script {
     }
 
     /// Adds steps for the case that the last list was empty: wait for the first notification, and send `list`.
-    pub fn list_again_if_empty(mut self, list: &Request) -> Script {
+    pub(crate) fn list_again_if_empty(mut self, list: &Request) -> Script {
         let mut batch = Batch::new(ONE_BY_ONE);
         self.last_xid += 1;
         batch.push(self.last_xid, list);
@@ -134,25 +134,25 @@ impl Script {
     }
 
     /// Leaves the steps so far out of the measurement.
-    pub fn start_clock(mut self) -> Script {
+    pub(crate) fn start_clock(mut self) -> Script {
         self.prepared = self.steps.len();
         self
     }
 
     /// Returns the steps before the measurement.
-    pub fn preparation(&self) -> &[Step] {
+    pub(crate) fn preparation(&self) -> &[Step] {
         &self.steps[..self.prepared]
     }
 
     /// Returns the steps that are measured.
-    pub fn timed(&self) -> &[Step] {
+    pub(crate) fn timed(&self) -> &[Step] {
         &self.steps[self.prepared..]
     }
 }
 
 impl Batch {
     /// Returns an empty batch.
-    pub fn new(window: usize) -> Batch {
+    pub(crate) fn new(window: usize) -> Batch {
         Batch {
             window,
             ..Batch::default()
@@ -160,7 +160,7 @@ impl Batch {
     }
 
     /// Adds a request.
-    pub fn push(&mut self, xid: i32, request: &Request) {
+    pub(crate) fn push(&mut self, xid: i32, request: &Request) {
         let Request { op, children, .. } = *request;
         self.bytes.append(&mut frame(&wire::request(xid, op, &request.record)));
         self.ends.push(self.bytes.len());
@@ -168,12 +168,12 @@ impl Batch {
     }
 
     /// Returns what each reply must match.
-    pub fn expected(&self) -> &[Expected] {
+    pub(crate) fn expected(&self) -> &[Expected] {
         &self.expected
     }
 
     /// Returns the bytes that may have been sent once `answered` requests have their replies.
-    pub fn allowed(&self, answered: usize) -> &[u8] {
+    pub(crate) fn allowed(&self, answered: usize) -> &[u8] {
         match self.ends.get(answered.saturating_add(self.window - 1)) {
             Some(&end) => &self.bytes[..end],
             None => &self.bytes,
@@ -182,37 +182,37 @@ impl Batch {
 }
 
 /// Returns a create with a value of `len` bytes.
-pub fn create(path: &str, len: usize, mode: i32) -> Request {
+pub(crate) fn create(path: &str, len: usize, mode: i32) -> Request {
     Request::new(opcode::CREATE, record::create(path, &vec![b'x'; len], mode))
 }
 
 /// Returns a setData with a value of `len` bytes.
-pub fn set(path: &str, len: usize) -> Request {
+pub(crate) fn set(path: &str, len: usize) -> Request {
     Request::new(opcode::SET_DATA, record::set_data(path, &vec![b'x'; len], ANY_VERSION))
 }
 
 /// Returns a delete of any version.
-pub fn delete(path: &str) -> Request {
+pub(crate) fn delete(path: &str) -> Request {
     Request::new(opcode::DELETE, record::delete(path, ANY_VERSION))
 }
 
 /// Returns a check that a znode has never been set.
-pub fn check(path: &str) -> Request {
+pub(crate) fn check(path: &str) -> Request {
     Request::new(opcode::CHECK, Writer::new().string(path).int(0).done())
 }
 
 /// Returns an exists.
-pub fn exists(path: &str, watch: bool) -> Request {
+pub(crate) fn exists(path: &str, watch: bool) -> Request {
     Request::new(opcode::EXISTS, record::read(path, watch))
 }
 
 /// Returns a getData.
-pub fn get(path: &str, watch: bool) -> Request {
+pub(crate) fn get(path: &str, watch: bool) -> Request {
     Request::new(opcode::GET_DATA, record::read(path, watch))
 }
 
 /// Returns a getChildren2.
-pub fn list(path: &str, watch: bool, children: Children) -> Request {
+pub(crate) fn list(path: &str, watch: bool, children: Children) -> Request {
     Request {
         op: opcode::GET_CHILDREN2,
         record: record::read(path, watch),
@@ -221,7 +221,7 @@ pub fn list(path: &str, watch: bool, children: Children) -> Request {
 }
 
 /// Returns an addWatch for a whole subtree.
-pub fn watch_recursively(path: &str) -> Request {
+pub(crate) fn watch_recursively(path: &str) -> Request {
     const PERSISTENT_RECURSIVE: i32 = 1;
     Request::new(
         opcode::ADD_WATCH,
@@ -230,19 +230,19 @@ pub fn watch_recursively(path: &str) -> Request {
 }
 
 /// Returns a multi.
-pub fn multi(writes: impl IntoIterator<Item = Request>) -> Request {
+pub(crate) fn multi(writes: impl IntoIterator<Item = Request>) -> Request {
     let operations = writes.into_iter().map(Request::into_operation);
     Request::new(opcode::MULTI, wire::multi(operations))
 }
 
 /// Returns a multiRead.
-pub fn multi_read(reads: impl IntoIterator<Item = Request>) -> Request {
+pub(crate) fn multi_read(reads: impl IntoIterator<Item = Request>) -> Request {
     let operations = reads.into_iter().map(Request::into_operation);
     Request::new(opcode::MULTI_READ, wire::multi(operations))
 }
 
 /// Encodes the lists of a setWatches that has no watch on a missing znode.
-pub fn watch_lists(data: &[String], children: &[String]) -> Vec<u8> {
+pub(crate) fn watch_lists(data: &[String], children: &[String]) -> Vec<u8> {
     let mut writer = Writer::new();
     for paths in [data, &[], children] {
         writer = writer.int(length(paths.len()));

@@ -12,11 +12,11 @@ const MULTIS_IN_FLIGHT: usize = 4;
 
 /// Paths with the lengths of their values. A parent sorts before its children.
 #[derive(Default)]
-pub struct Znodes(BTreeMap<String, usize>);
+pub(crate) struct Znodes(BTreeMap<String, usize>);
 
 impl Znodes {
     /// Adds a znode with a value of `len` bytes, and its missing ancestors. Returns its path.
-    pub fn add(&mut self, path: &str, len: usize) -> String {
+    pub(crate) fn add(&mut self, path: &str, len: usize) -> String {
         let (parent, _) = path.rsplit_once('/').expect("a path is absolute");
         if !parent.is_empty() && !self.0.contains_key(parent) {
             self.add(parent, 0);
@@ -26,14 +26,14 @@ impl Znodes {
     }
 
     /// Adds `count` znodes whose paths are `prefix` and ten digits. Returns those paths.
-    pub fn add_many(&mut self, prefix: &str, count: usize, len: usize) -> Vec<String> {
+    pub(crate) fn add_many(&mut self, prefix: &str, count: usize, len: usize) -> Vec<String> {
         (0..count)
             .map(|number| self.add(&format!("{prefix}{number:010}"), len))
             .collect()
     }
 
     /// Returns the script that creates them all.
-    pub fn creation(&self) -> Script {
+    pub(crate) fn creation(&self) -> Script {
         let mut multis = Vec::new();
         let mut creates = Vec::new();
         let mut bytes = 0;

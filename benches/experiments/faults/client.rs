@@ -11,7 +11,7 @@ use support::wire::{ANY_VERSION, opcode, record};
 use crate::server::LIMIT;
 
 /// The znode that all clients read and write.
-pub const ZNODE: &str = "/value";
+pub(crate) const ZNODE: &str = "/value";
 
 const SESSION_TIMEOUT_MS: u64 = 10_000;
 /// An idle client sends a ping after a third of its timeout. An attempt to connect may take as long.
@@ -25,7 +25,7 @@ const VALUE_LEN: usize = 20_000;
 
 /// What a client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Activity {
+pub(crate) enum Activity {
     /// It only sends pings.
     Idle,
     Reading,
@@ -33,12 +33,12 @@ pub enum Activity {
 }
 
 impl Activity {
-    pub const ALL: [Activity; 3] = [Self::Idle, Self::Reading, Self::Writing];
+    pub(crate) const ALL: [Activity; 3] = [Self::Idle, Self::Reading, Self::Writing];
 }
 
 /// What a fault has cost one or more clients.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Harm {
+pub(crate) struct Harm {
     pub lost_connections: u32,
     /// The gets and sets that had an error or no reply.
     pub failed_requests: u32,
@@ -49,7 +49,7 @@ pub struct Harm {
 
 impl Harm {
     /// Returns the harm of both together.
-    pub fn plus(self, other: Harm) -> Harm {
+    pub(crate) fn plus(self, other: Harm) -> Harm {
         Harm {
             lost_connections: self.lost_connections + other.lost_connections,
             failed_requests: self.failed_requests + other.failed_requests,
@@ -71,7 +71,7 @@ impl fmt::Display for Harm {
 }
 
 /// One session, which moves to the next member whenever it loses its connection.
-pub struct Client {
+pub(crate) struct Client {
     members: Vec<SocketAddr>,
     /// The index of the member to which the session is connected.
     member: usize,
@@ -83,7 +83,7 @@ pub struct Client {
 
 impl Client {
     /// Opens a session at `members[member]`, as soon as that member serves.
-    pub fn connect(members: Vec<SocketAddr>, member: usize, activity: Activity) -> Client {
+    pub(crate) fn connect(members: Vec<SocketAddr>, member: usize, activity: Activity) -> Client {
         let session = retry(|| Session::handshake_within(members[member], &new_session(), PING_INTERVAL).ok());
         Client {
             members,
@@ -96,7 +96,7 @@ impl Client {
     }
 
     /// Sends requests until one that was sent after `is_over` has succeeded, and closes the session.
-    pub fn run(mut self, is_over: &AtomicBool) -> Harm {
+    pub(crate) fn run(mut self, is_over: &AtomicBool) -> Harm {
         loop {
             let is_last = is_over.load(Ordering::Relaxed);
             let is_due = self.activity != Activity::Idle || self.heard_at.elapsed() >= PING_INTERVAL;

@@ -8,7 +8,7 @@ use support::network::Network;
 
 /// What happens, and to which members.
 #[derive(Clone, Copy, Debug)]
-pub struct Fault {
+pub(crate) struct Fault {
     target: Target,
     kind: FaultKind,
 }
@@ -46,18 +46,18 @@ impl FaultKind {
 
 impl Fault {
     /// Returns each kind of fault for each target.
-    pub fn all() -> Vec<Fault> {
+    pub(crate) fn all() -> Vec<Fault> {
         let targets = [Target::Leader, Target::Follower, Target::All];
         targets.into_iter().flat_map(Fault::of).collect()
     }
 
     /// Returns each kind of fault for one follower.
-    pub fn of_a_follower() -> Vec<Fault> {
+    pub(crate) fn of_a_follower() -> Vec<Fault> {
         Fault::of(Target::Follower).to_vec()
     }
 
     /// Begins the fault, and ends it after `length`.
-    pub fn inject(self, ensemble: &mut Ensemble, network: &Network, leader: usize, length: Duration) {
+    pub(crate) fn inject(self, ensemble: &mut Ensemble, network: &Network, leader: usize, length: Duration) {
         let size = ensemble.size();
         let members = match self.target {
             Target::Leader => vec![leader],

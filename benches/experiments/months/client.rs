@@ -15,10 +15,10 @@ use super::variant::Deployment;
 use crate::experiments::tls::client_config;
 
 /// The session timeout of all clients. It outlasts an election of ZooKeeper.
-pub const SESSION_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(8);
 /// The modes of `addWatch`.
-pub const PERSISTENT_WATCH: i32 = 0;
-pub const RECURSIVE_WATCH: i32 = 1;
+pub(crate) const PERSISTENT_WATCH: i32 = 0;
+pub(crate) const RECURSIVE_WATCH: i32 = 1;
 /// The timeout of a reply. A paused member never sends one.
 const REPLY_LIMIT: Duration = Duration::from_secs(2);
 /// How long a request is retried. Only an ensemble that has stopped serving reaches it.
@@ -29,14 +29,14 @@ const AUTH_XID: i32 = -4;
 
 /// The port to which a client connects.
 #[derive(Clone, Copy, Debug)]
-pub enum Port {
+pub(crate) enum Port {
     Plain,
     Tls,
 }
 
 /// The client ports of an ensemble.
 #[derive(Debug)]
-pub struct Endpoints {
+pub(crate) struct Endpoints {
     plain: Vec<SocketAddr>,
     tls: Vec<SocketAddr>,
     tls_config: Arc<ClientConfig>,
@@ -44,7 +44,7 @@ pub struct Endpoints {
 
 impl Endpoints {
     /// Returns the ports of `deployment`. TLS clients present its certificate `client`.
-    pub fn of(deployment: &Deployment) -> io::Result<Self> {
+    pub(crate) fn of(deployment: &Deployment) -> io::Result<Self> {
         Ok(Self {
             plain: deployment.ensemble().addresses(),
             tls: deployment.tls_addresses().to_vec(),
@@ -53,7 +53,7 @@ impl Endpoints {
     }
 
     /// Opens a new session. `member` may be any number, and wraps around.
-    pub fn open(&self, member: usize, port: Port) -> io::Result<Client> {
+    pub(crate) fn open(&self, member: usize, port: Port) -> io::Result<Client> {
         let handshake = Handshake {
             timeout_ms: SESSION_TIMEOUT.as_millis() as i32,
             ..Handshake::default()
@@ -62,12 +62,16 @@ impl Endpoints {
     }
 
     /// Moves the session of `client` to a new connection.
-    pub fn resume(&self, client: &Client, member: usize, port: Port) -> io::Result<Client> {
+    pub(crate) fn resume(&self, client: &Client, member: usize, port: Port) -> io::Result<Client> {
         self.connect(member, port, &client.session.resume_handshake())
     }
 
     /// Calls `attempt` with one member after the other, until it succeeds.
-    pub fn retry<T>(&self, first_member: usize, mut attempt: impl FnMut(usize) -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn retry<T>(
+        &self,
+        first_member: usize,
+        mut attempt: impl FnMut(usize) -> io::Result<T>,
+    ) -> io::Result<T> {
         let deadline = Instant::now() + RETRY_LIMIT;
         let mut member = first_member;
         loop {
@@ -110,13 +114,13 @@ trait Stream: Read + Write {}
 impl<S: Read + Write> Stream for S {}
 
 /// A session on one connection. Dropping it closes only the connection, and the session then expires.
-pub struct Client {
+pub(crate) struct Client {
     session: Session<Box<dyn Stream>>,
 }
 
 impl Client {
     /// Sends a request, and returns the response record or the error code. Fails if there is no reply.
-    pub fn request(&mut self, op: i32, record: &[u8]) -> io::Result<Result<Vec<u8>, i32>> {
+    pub(crate) fn request(&mut self, op: i32, record: &[u8]) -> io::Result<Result<Vec<u8>, i32>> {
         let reply = self.session.try_call(op, record);
         self.session.events.clear();
         match reply {
@@ -127,13 +131,13 @@ impl Client {
     }
 
     /// Like `request`, but an error code is a failure too.
-    pub fn call(&mut self, op: i32, record: &[u8]) -> io::Result<Vec<u8>> {
+    pub(crate) fn call(&mut self, op: i32, record: &[u8]) -> io::Result<Vec<u8>> {
         let answer = self.request(op, record)?;
         answer.map_err(|code| io::Error::other(format!("opcode {op} failed with code {code}")))
     }
 
     /// Sends a request `count` times, and then waits for all replies.
-    pub fn repeat(&mut self, op: i32, record: &[u8], count: usize) -> io::Result<()> {
+    pub(crate) fn repeat(&mut self, op: i32, record: &[u8], count: usize) -> io::Result<()> {
         for _ in 1..count {
             self.session.send(op, record);
         }
@@ -148,14 +152,14 @@ impl Client {
     }
 
     /// Sends a multi, and returns whether it succeeded. Fails if there is no reply.
-    pub fn multi(&mut self, ops: &[(i32, Vec<u8>)]) -> io::Result<bool> {
+    pub(crate) fn multi(&mut self, ops: &[(i32, Vec<u8>)]) -> io::Result<bool> {
         let answer = self.request(opcode::MULTI, &wire::multi(ops.iter().cloned()))?;
         // In a failed multi, every result has the opcode of an error.
         Ok(answer.is_ok_and(|results| Reader::new(&results).int() != Some(opcode::ERROR)))
     }
 
     /// Adds the digest identity `user:password`.
-    pub fn authenticate(&mut self, credentials: &str) -> io::Result<()> {
+    pub(crate) fn authenticate(&mut self, credentials: &str) -> io::Result<()> {
         let record = Writer::new().int(0).string("digest").string(credentials).done();
         let request = wire::request(AUTH_XID, opcode::AUTH, &record);
         self.session.connection().send_frame(&request);
@@ -166,13 +170,13 @@ impl Client {
     }
 
     /// Ends the session.
-    pub fn close(mut self) -> io::Result<()> {
+    pub(crate) fn close(mut self) -> io::Result<()> {
         self.call(opcode::CLOSE_SESSION, &[]).map(drop)
     }
 }
 
 /// Appends an ACL that differs for each `user`. It lets every client do everything, so that the tree can be emptied.
-pub fn with_acl(writer: Writer, user: &str) -> Writer {
+pub(crate) fn with_acl(writer: Writer, user: &str) -> Writer {
     let entries = 2;
     let writer = writer.int(entries);
     let writer = writer.int(ALL_PERMISSIONS).string("world").string("anyone");
@@ -183,7 +187,7 @@ pub fn with_acl(writer: Writer, user: &str) -> Writer {
 }
 
 /// Encodes a `setACL` request for the ACL of `user`.
-pub fn set_acl(path: &str, user: &str) -> Vec<u8> {
+pub(crate) fn set_acl(path: &str, user: &str) -> Vec<u8> {
     let writer = Writer::new().string(path);
     with_acl(writer, user).int(wire::ANY_VERSION).done()
 }

@@ -32,7 +32,7 @@ const SNAPSHOTS_TO_REPLACE: usize = 4;
 type Ops = Vec<(i32, Vec<u8>)>;
 
 /// Runs the load for `duration`.
-pub fn run(endpoints: &Endpoints, duration: Duration) -> Tally {
+pub(crate) fn run(endpoints: &Endpoints, duration: Duration) -> Tally {
     let planned = pacer::step_count(INTERVAL, duration);
     let batches = planned.div_ceil(VALUE_LENS.len() * PHASES);
     let mut tally = Tally::new("Batches of values", planned);
@@ -62,7 +62,7 @@ pub fn run(endpoints: &Endpoints, duration: Duration) -> Tally {
 }
 
 /// Deletes every znode outside `/zookeeper`.
-pub fn empty_tree(endpoints: &Endpoints) -> io::Result<()> {
+pub(crate) fn empty_tree(endpoints: &Endpoints) -> io::Result<()> {
     let mut session = LongSession::new(endpoints);
     // Sessions expire meanwhile, so a multi can fail.
     session.retry(|client| {
@@ -75,7 +75,7 @@ pub fn empty_tree(endpoints: &Endpoints) -> io::Result<()> {
 }
 
 /// Writes to the root until the snapshots of the old tree, and the log that they need, may be purged.
-pub fn replace_snapshots(endpoints: &Endpoints) -> io::Result<()> {
+pub(crate) fn replace_snapshots(endpoints: &Endpoints) -> io::Result<()> {
     let mut session = LongSession::new(endpoints);
     let set = record::set_data("/", b"", ANY_VERSION);
     for _ in 0..SNAPSHOTS_TO_REPLACE * SNAP_COUNT / BATCH_NODES_MAX {

@@ -72,7 +72,7 @@ impl Event {
 }
 
 /// Causes the events of one ensemble.
-pub struct Operator<'o> {
+pub(crate) struct Operator<'o> {
     deployment: &'o mut Deployment,
     endpoints: &'o Endpoints,
     /// Has a backup directory for each member.
@@ -81,7 +81,7 @@ pub struct Operator<'o> {
 
 impl<'o> Operator<'o> {
     /// Creates the operator of `deployment`.
-    pub fn new(deployment: &'o mut Deployment, endpoints: &'o Endpoints) -> io::Result<Self> {
+    pub(crate) fn new(deployment: &'o mut Deployment, endpoints: &'o Endpoints) -> io::Result<Self> {
         Ok(Self {
             deployment,
             endpoints,
@@ -90,7 +90,7 @@ impl<'o> Operator<'o> {
     }
 
     /// Causes events for `duration`, and returns a tally for each kind that the program has.
-    pub fn run(&mut self, duration: Duration) -> Vec<Tally> {
+    pub(crate) fn run(&mut self, duration: Duration) -> Vec<Tally> {
         let rounds = pacer::step_count(INTERVAL, duration) / Event::ALL.len();
         let mut tallies = Event::ALL.map(|event| {
             let planned = if self.has(event) { rounds } else { 0 };
@@ -108,7 +108,7 @@ impl<'o> Operator<'o> {
     }
 
     /// Brings every backup up to date, so that no member retains log for one.
-    pub fn finish_backups(&self) -> io::Result<()> {
+    pub(crate) fn finish_backups(&self) -> io::Result<()> {
         if self.has(Event::Backup) {
             for member in 0..MEMBERS {
                 self.back_up(member)?;

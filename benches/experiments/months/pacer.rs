@@ -5,7 +5,7 @@ use std::{io, thread};
 
 /// Yields the numbers of the steps, each when it is due. Steps that are late follow each other at once, so that an
 /// election does not reduce the load. The steps that are still outstanding at the end are left out.
-pub fn steps(interval: Duration, duration: Duration) -> impl Iterator<Item = usize> {
+pub(crate) fn steps(interval: Duration, duration: Duration) -> impl Iterator<Item = usize> {
     let begin = Instant::now();
     (0..step_count(interval, duration)).map_while(move |step| {
         let due = begin + interval * step as u32;
@@ -15,13 +15,13 @@ pub fn steps(interval: Duration, duration: Duration) -> impl Iterator<Item = usi
 }
 
 /// Returns how many steps are due within `duration`.
-pub fn step_count(interval: Duration, duration: Duration) -> usize {
+pub(crate) fn step_count(interval: Duration, duration: Duration) -> usize {
     duration.as_millis().div_ceil(interval.as_millis()) as usize
 }
 
 /// The results of one kind of step.
 #[derive(Clone, Debug)]
-pub struct Tally {
+pub(crate) struct Tally {
     /// The name of its row in the table.
     pub name: &'static str,
     /// The number of steps that were due.
@@ -34,7 +34,7 @@ pub struct Tally {
 
 impl Tally {
     /// Creates a tally without results.
-    pub fn new(name: &'static str, planned: usize) -> Self {
+    pub(crate) fn new(name: &'static str, planned: usize) -> Self {
         Self {
             name,
             planned,
@@ -44,7 +44,7 @@ impl Tally {
     }
 
     /// Adds another thread's steps of the same kind.
-    pub fn merge(self, other: Self) -> Self {
+    pub(crate) fn merge(self, other: Self) -> Self {
         Self {
             name: self.name,
             planned: self.planned + other.planned,
@@ -54,7 +54,7 @@ impl Tally {
     }
 
     /// Records the result of a step.
-    pub fn add(&mut self, result: io::Result<()>) {
+    pub(crate) fn add(&mut self, result: io::Result<()>) {
         match result {
             Ok(()) => self.done += 1,
             Err(error) => self.last_error = Some(error.to_string()),

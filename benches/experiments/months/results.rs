@@ -61,7 +61,7 @@ const QUANTITIES: [Quantity; 5] = [
 
 /// The measurements of one variant.
 #[derive(Debug)]
-pub struct History {
+pub(crate) struct History {
     /// What the members ran.
     pub variant: Variant,
     /// The sample before the first client connected.

@@ -23,7 +23,7 @@ const IDLE_LIMIT: Duration = Duration::from_secs(30);
 
 /// What one member holds, or the most that any member holds.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Resident memory that is not backed by a file.
     pub memory_bytes: u64,
     pub descriptors: u64,
@@ -36,7 +36,7 @@ pub struct Sample {
 
 impl Sample {
     /// Returns the larger of each value.
-    pub fn max(self, other: Self) -> Self {
+    pub(crate) fn max(self, other: Self) -> Self {
         Self {
             memory_bytes: self.memory_bytes.max(other.memory_bytes),
             descriptors: self.descriptors.max(other.descriptors),
@@ -48,7 +48,7 @@ impl Sample {
 }
 
 /// Takes the samples of one ensemble.
-pub struct Probe {
+pub(crate) struct Probe {
     members: Vec<Member>,
 }
 
@@ -61,7 +61,7 @@ struct Member {
 
 impl Probe {
     /// Creates a probe for the running members of `deployment`.
-    pub fn of(deployment: &Deployment) -> Self {
+    pub(crate) fn of(deployment: &Deployment) -> Self {
         let mut members = Vec::new();
         for index in 0..MEMBERS {
             let server = deployment.ensemble().member(index);
@@ -76,12 +76,12 @@ impl Probe {
     }
 
     /// Takes a sample. The series of a member that does not answer at once are left out.
-    pub fn sample(&self) -> io::Result<Sample> {
+    pub(crate) fn sample(&self) -> io::Result<Sample> {
         self.largest(|member| Ok(member.series(BUSY_LIMIT).unwrap_or(0)))
     }
 
     /// Takes a sample, and fails unless every member answers.
-    pub fn complete_sample(&self) -> io::Result<Sample> {
+    pub(crate) fn complete_sample(&self) -> io::Result<Sample> {
         self.largest(|member| member.series(IDLE_LIMIT))
     }
 

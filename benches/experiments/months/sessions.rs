@@ -15,7 +15,7 @@ use super::client::{Client, Endpoints, PERSISTENT_WATCH, Port, RECURSIVE_WATCH, 
 use super::pacer::{self, Tally};
 
 /// The number of clients that work at the same time. With one, a slow server would get fewer sessions.
-pub const THREADS: usize = 10;
+pub(crate) const THREADS: usize = 10;
 /// The time between two clients of one thread.
 const INTERVAL: Duration = Duration::from_millis(1_000);
 const CLIENTS_PER_NAME: usize = THREADS;
@@ -37,7 +37,7 @@ enum Departure {
 }
 
 /// Runs one of the [`THREADS`] shares of the load for `duration`.
-pub fn run(endpoints: &Endpoints, share: usize, duration: Duration) -> Tally {
+pub(crate) fn run(endpoints: &Endpoints, share: usize, duration: Duration) -> Tally {
     use Departure::{Close, Disconnect, MoveAndClose, Silence};
     let mut tally = Tally::new("Sessions", pacer::step_count(INTERVAL, duration));
     let mut random = Random::new(share as u64);

@@ -16,10 +16,10 @@ use super::MEMBERS;
 use crate::server::Program;
 
 /// The credentials of the super user.
-pub const SUPER_USER: &str = "super:secret";
+pub(crate) const SUPER_USER: &str = "super:secret";
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 /// The number of transactions between two snapshots is at most this.
-pub const SNAP_COUNT: usize = 5_000;
+pub(crate) const SNAP_COUNT: usize = 5_000;
 /// Only this connection factory of ZooKeeper supports TLS.
 const NETTY: &str = "org.apache.zookeeper.server.NettyServerCnxnFactory";
 /// The memory limit of each member.
@@ -27,7 +27,7 @@ const LIMIT_BYTES: u64 = 512 << 20;
 
 /// A program with a layout and a driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Variant {
+pub(crate) enum Variant {
     /// Ringkeeper with one executor.
     Single(PathBuf),
     /// Ringkeeper with an executor for each role, and two that serve.
@@ -40,7 +40,7 @@ pub enum Variant {
 
 impl Variant {
     /// Returns the variants of those programs that can take part.
-    pub fn of_programs(programs: &[Program]) -> Vec<Self> {
+    pub(crate) fn of_programs(programs: &[Program]) -> Vec<Self> {
         let mut variants = Vec::new();
         for program in programs {
             match program {
@@ -57,7 +57,7 @@ impl Variant {
     }
 
     /// Returns the variant's name in the table and the chart.
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Single(_) => "One executor",
             Self::LargeHost(_) => "Large host",
@@ -67,7 +67,7 @@ impl Variant {
     }
 
     /// Returns the binary, if the variant is a Ringkeeper.
-    pub fn binary(&self) -> Option<&Path> {
+    pub(crate) fn binary(&self) -> Option<&Path> {
         match self {
             Self::Single(binary) | Self::LargeHost(binary) | Self::Glommio(binary) => Some(binary),
             Self::ZooKeeper => None,
@@ -96,7 +96,7 @@ impl Variant {
 
 /// A running ensemble, with its cgroups and certificates.
 #[derive(Debug)]
-pub struct Deployment {
+pub(crate) struct Deployment {
     variant: Variant,
     ensemble: Ensemble,
     cgroups: Vec<Arc<MemoryCgroup>>,
@@ -109,7 +109,7 @@ impl Deployment {
     ///
     /// # Errors
     /// Fails if the cgroups cannot be created.
-    pub fn start(variant: Variant) -> io::Result<Self> {
+    pub(crate) fn start(variant: Variant) -> io::Result<Self> {
         let mut cgroups = Vec::new();
         for _ in 0..MEMBERS {
             let cgroup = MemoryCgroup::create(LIMIT_BYTES)
@@ -145,32 +145,32 @@ impl Deployment {
     }
 
     /// Returns what the members run.
-    pub fn variant(&self) -> &Variant {
+    pub(crate) fn variant(&self) -> &Variant {
         &self.variant
     }
 
     /// Returns the members.
-    pub fn ensemble(&self) -> &Ensemble {
+    pub(crate) fn ensemble(&self) -> &Ensemble {
         &self.ensemble
     }
 
     /// Returns the members, to pause one.
-    pub fn ensemble_mut(&mut self) -> &mut Ensemble {
+    pub(crate) fn ensemble_mut(&mut self) -> &mut Ensemble {
         &mut self.ensemble
     }
 
     /// Returns a member's cgroup.
-    pub fn cgroup(&self, member: usize) -> &Arc<MemoryCgroup> {
+    pub(crate) fn cgroup(&self, member: usize) -> &Arc<MemoryCgroup> {
         &self.cgroups[member]
     }
 
     /// Returns the address of each member's TLS port for clients.
-    pub fn tls_addresses(&self) -> &[SocketAddr] {
+    pub(crate) fn tls_addresses(&self) -> &[SocketAddr] {
         &self.tls_addresses
     }
 
     /// Returns the authority that has issued the certificates `server` and `client`.
-    pub fn authority(&self) -> &Authority {
+    pub(crate) fn authority(&self) -> &Authority {
         &self.authority
     }
 }

@@ -9,7 +9,7 @@ use status::status_report::StatusReport;
 use super::figures::round_to_tenth;
 
 /// Two consecutive polls and the time between them.
-pub struct PollInterval<'r> {
+pub(crate) struct PollInterval<'r> {
     pub report: &'r StatusReport,
     /// The metrics of the previous poll.
     pub before: &'r Metrics,
@@ -21,7 +21,7 @@ pub struct PollInterval<'r> {
 type Column = fn(&PollInterval<'_>) -> Option<f64>;
 
 /// The columns of a row, after its number, time and duration in ms. Latencies are in us and rates are per second.
-pub const COLUMNS: [(&str, Column); 35] = [
+pub(crate) const COLUMNS: [(&str, Column); 35] = [
     ("leader", |poll| poll.leader()),
     ("epoch", |poll| poll.epoch()),
     ("serves", |poll| flag(serves(poll.report))),
@@ -60,7 +60,7 @@ pub const COLUMNS: [(&str, Column); 35] = [
 ];
 
 /// Returns whether the server is standalone or has a leader.
-pub fn serves(report: &StatusReport) -> bool {
+pub(crate) fn serves(report: &StatusReport) -> bool {
     !matches!(report.mode, Mode::Idle | Mode::ReadOnly)
 }
 

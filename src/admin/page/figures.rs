@@ -17,7 +17,7 @@ use status::status_report::StatusReport;
 use crate::peers;
 
 /// Two consecutive readings of a member.
-pub struct Readings<'r> {
+pub(crate) struct Readings<'r> {
     pub before: &'r ServerStats,
     pub now: &'r ServerStats,
     /// The time between the readings.
@@ -45,7 +45,7 @@ pub(crate) const FIGURES: [(&str, Figure); 11] = [
 
 impl Readings<'_> {
     /// Returns the rate of client requests, or `None` if the member's counters were reset.
-    pub fn requests(&self) -> Option<f64> {
+    pub(crate) fn requests(&self) -> Option<f64> {
         let received = self.now.received.checked_sub(self.before.received)?;
         Some(received.saturating_sub(self.own_requests) as f64 / self.seconds)
     }
@@ -86,7 +86,7 @@ pub(crate) fn own_reading(status: &StatusReport) -> ServerStats {
 }
 
 /// Returns a value of `mntr`. With the Prometheus provider, integers also have a decimal point.
-pub fn metric<T: FromStr>(stats: &ServerStats, name: &str) -> Option<T> {
+pub(crate) fn metric<T: FromStr>(stats: &ServerStats, name: &str) -> Option<T> {
     let text = stats.monitored.get(name)?;
     text.strip_suffix(".0").unwrap_or(text).parse().ok()
 }
@@ -97,7 +97,7 @@ pub(crate) fn round_to_tenth(value: f64) -> f64 {
 }
 
 /// Returns the last zxid that a member has applied.
-pub fn zxid(stats: &ServerStats) -> Zxid {
+pub(crate) fn zxid(stats: &ServerStats) -> Zxid {
     Zxid::from_wire(stats.zxid.cast_signed())
 }
 

@@ -43,7 +43,7 @@ const DISPLAYED_METRICS: [&str; 9] = [
 ];
 
 /// One attempt to read a member.
-pub struct Reading {
+pub(crate) struct Reading {
     sid: Sid,
     /// The member's status, or why it could not be read.
     response: io::Result<ServerStats>,
@@ -56,7 +56,7 @@ pub struct Reading {
 
 impl Reading {
     /// Returns the reading of this server. A standalone server has the id 0.
-    pub fn own(config: &Config, report: &StatusReport, at: Now) -> Reading {
+    pub(crate) fn own(config: &Config, report: &StatusReport, at: Now) -> Reading {
         let sid = match &config.membership {
             Some(membership) => membership.my_id,
             None => Sid::new(0),
@@ -118,7 +118,7 @@ impl Reading {
 
 /// The latest reading of each member.
 #[derive(Default)]
-pub struct PolledMembers {
+pub(crate) struct PolledMembers {
     latest: BTreeMap<Sid, MemberPoll>,
     /// The last member that was seen leading.
     leader: Option<Sid>,
@@ -134,7 +134,7 @@ struct MemberPoll {
 }
 
 /// A member's id, and its figures in the order of [`row_names`].
-pub type MemberRow = (Sid, Vec<Option<f64>>);
+pub(crate) type MemberRow = (Sid, Vec<Option<f64>>);
 
 /// Returns the names of the figures in a [`MemberRow`].
 pub(crate) fn row_names() -> impl Iterator<Item = &'static str> {
@@ -145,7 +145,7 @@ impl PolledMembers {
     /// Records a round of readings, and returns the figures of the members that reported any. Members without a
     /// reading are forgotten. `was_handed_over` is whether the latest change of the leader was a handover, through
     /// which the other members keep their roles.
-    pub fn record_round(&mut self, readings: Vec<Reading>, was_handed_over: bool) -> Vec<MemberRow> {
+    pub(crate) fn record_round(&mut self, readings: Vec<Reading>, was_handed_over: bool) -> Vec<MemberRow> {
         // Two members may both report that they lead, because a deposed leader may not know that it was replaced. Take
         // the one with the higher zxid.
         let leaders = readings.iter().filter(|reading| reading.mode() == Some("leader"));
@@ -240,7 +240,7 @@ pub(crate) fn is_quorum_at_risk(config: &Config, report: &StatusReport, polls: &
 }
 
 /// Reads the other members concurrently.
-pub async fn poll(members: Vec<(Sid, Address)>) -> Vec<Reading> {
+pub(crate) async fn poll(members: Vec<(Sid, Address)>) -> Vec<Reading> {
     let tasks: Vec<_> = members
         .into_iter()
         .map(|(sid, address)| tokio::spawn(read(sid, address)))
@@ -283,7 +283,7 @@ fn error_text(error: &io::Error) -> String {
 }
 
 /// Returns all members, ordered by id. A standalone server is the only entry.
-pub fn all(config: &Config, report: &StatusReport, polls: &PolledMembers) -> Value {
+pub(crate) fn all(config: &Config, report: &StatusReport, polls: &PolledMembers) -> Value {
     if config.membership.is_none() {
         return polls.latest.values().map(poll_json).collect();
     }

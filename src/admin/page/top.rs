@@ -24,7 +24,7 @@ const WHOLE_TREE: &[u8] = b"/";
 
 /// The samples of all frontends, one entry per poll.
 #[derive(Default)]
-pub struct TopWindow {
+pub(crate) struct TopWindow {
     polls: VecDeque<(Instant, TopSamples)>,
 }
 
@@ -56,7 +56,7 @@ type Loads<K> = HashMap<K, Load>;
 
 impl TopWindow {
     /// Adds the samples of one poll and drops those outside the window.
-    pub fn add(&mut self, samples: TopSamples, now: Instant) {
+    pub(crate) fn add(&mut self, samples: TopSamples, now: Instant) {
         self.polls.push_back((now, samples));
         // The first entry only marks the start of the window. Its samples are from before that time.
         while self
@@ -69,7 +69,7 @@ impl TopWindow {
     }
 
     /// Returns the top paths and clients, with rates per second.
-    pub fn lists(&self) -> Value {
+    pub(crate) fn lists(&self) -> Value {
         let (Some((first, _)), Some((last, _))) = (self.polls.front(), self.polls.back()) else {
             return Value::Null;
         };

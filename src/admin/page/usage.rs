@@ -35,12 +35,12 @@ impl Default for UsageMeter {
 
 impl UsageMeter {
     /// Returns the latest measurement, or null before the first.
-    pub fn latest(&self) -> Value {
+    pub(crate) fn latest(&self) -> Value {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Starts a measurement, unless the latest is recent or still running.
-    pub fn refresh(&self, config: &Config) {
+    pub(crate) fn refresh(&self, config: &Config) {
         let now_ms = Now::read().wall.to_i64();
         let measured_at_ms = self.latest()["at_ms"].as_i64();
         if measured_at_ms.is_some_and(|at_ms| at_ms.abs_diff(now_ms) < INTERVAL_MS) {

@@ -39,7 +39,7 @@ const COMPLETIONS_MAX: usize = 1_000;
 const HISTORY_MAX: usize = 1_000;
 
 /// A message from the editor thread to the shell.
-pub enum EditorEvent {
+pub(crate) enum EditorEvent {
     /// The user entered these lines. A terminal that marks a paste delivers all of its lines at once.
     Lines(Vec<String>),
     /// The user discarded the line with Ctrl-C.
@@ -56,7 +56,7 @@ pub enum EditorEvent {
 }
 
 /// The shell's handle to the editor thread.
-pub struct Editor {
+pub(crate) struct Editor {
     prompts: blocking::Sender<String>,
     events: RefCell<mpsc::UnboundedReceiver<EditorEvent>>,
     /// Prints above the line being edited. `None` if the terminal does not support that.
@@ -68,7 +68,7 @@ impl Editor {
     ///
     /// # Errors
     /// The thread cannot be spawned.
-    pub fn start() -> io::Result<Editor> {
+    pub(crate) fn start() -> io::Result<Editor> {
         let (prompts, prompt_receiver) = blocking::channel();
         let (printer_sender, printer) = blocking::channel();
         let (sender, events) = mpsc::unbounded();
@@ -88,14 +88,14 @@ impl Editor {
     }
 
     /// Shows `prompt` and starts reading a line.
-    pub fn prompt(&self, prompt: String) {
+    pub(crate) fn prompt(&self, prompt: String) {
         // If the thread has exited, it has already sent `End`.
         let _ = self.prompts.send(prompt);
     }
 
     /// Waits for the next event from the editor.
     #[expect(clippy::await_holding_refcell_ref, reason = "only one task waits for events")]
-    pub async fn next_event(&self) -> EditorEvent {
+    pub(crate) async fn next_event(&self) -> EditorEvent {
         self.events.borrow_mut().next().await.unwrap_or(EditorEvent::End)
     }
 

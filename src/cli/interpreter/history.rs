@@ -19,12 +19,12 @@ pub(super) struct History {
 
 impl History {
     /// Returns the number that the next command gets.
-    pub fn next_number(&self) -> usize {
+    pub(crate) fn next_number(&self) -> usize {
         self.dropped + self.lines.len()
     }
 
     /// Adds a command, and drops the oldest ones that exceed [`BYTES_MAX`].
-    pub fn push(&mut self, line: String) {
+    pub(crate) fn push(&mut self, line: String) {
         let size = |line: &String| size_of::<String>() + line.len();
         self.bytes += size(&line);
         self.lines.push_back(line);
@@ -37,12 +37,12 @@ impl History {
     }
 
     /// Returns the command with this number, unless it has been dropped.
-    pub fn get(&self, number: usize) -> Option<&String> {
+    pub(crate) fn get(&self, number: usize) -> Option<&String> {
         self.lines.get(number.checked_sub(self.dropped)?)
     }
 
     /// Returns the last commands with their numbers.
-    pub fn recent(&self) -> impl Iterator<Item = (usize, &String)> {
+    pub(crate) fn recent(&self) -> impl Iterator<Item = (usize, &String)> {
         (self.dropped..)
             .zip(&self.lines)
             .skip(self.lines.len().saturating_sub(LISTED))

@@ -34,7 +34,7 @@ pub(crate) struct ExportedLines<'n, R> {
 
 impl<'n, R: Read> ExportedLines<'n, R> {
     /// Creates a reader that starts at line 1.
-    pub fn new(name: &'n str, from: R) -> ExportedLines<'n, R> {
+    pub(crate) fn new(name: &'n str, from: R) -> ExportedLines<'n, R> {
         ExportedLines {
             name,
             lines: TextLines::new(from),
@@ -42,12 +42,12 @@ impl<'n, R: Read> ExportedLines<'n, R> {
     }
 
     /// Returns the number of the line that was read last, from 1. The end of the file counts as a line.
-    pub fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.lines.number
     }
 
     /// Returns the next line, or `None` at the end of the file. Blank lines are skipped.
-    pub fn next(&mut self) -> Result<Option<ExportedLine>, ReadError> {
+    pub(crate) fn next(&mut self) -> Result<Option<ExportedLine>, ReadError> {
         let unreadable = |source| ReadError::Unreadable {
             name: self.name.to_owned(),
             source,

@@ -92,7 +92,7 @@ pub(crate) struct ExportedLine {
 
 impl ExportedLine {
     /// Returns the line as a JSON object.
-    pub fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let mut json = self.znode.record.to_json();
         if let Some(next) = self.znode.next_sequence {
             json["next_sequence"] = json!(next);

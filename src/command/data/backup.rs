@@ -60,7 +60,7 @@ Examples:
   ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg
       Restore the state at a point in time"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Backup directory. It is created if it does not exist.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -117,7 +117,7 @@ enum DirError {
 }
 
 /// Runs `ringkeeper backup`, and returns its exit code. With `--follow`, it returns only if it cannot start.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(run_backup(arguments)),
         Err(error) => fail(Exit::Unexpected, error),

@@ -18,7 +18,7 @@ use crate::options::defines::Defines;
 #[command(after_help = "Example:
   ringkeeper detach /etc/ringkeeper/copy.cfg
       Run this after copying the original's directories to the dataDir and dataLogDir of copy.cfg")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Configuration file of the server that will use the copy.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
@@ -27,7 +27,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper detach`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     offline::run(&arguments.defines, arguments.path.as_deref(), detach, print_summary)
 }
 

@@ -18,7 +18,7 @@ use crate::options::defines::Defines;
 #[command(after_help = "Example:
   ringkeeper export /etc/zookeeper/zoo.cfg /var/lib/zookeeper-new
       Afterwards, start ZooKeeper with dataDir=/var/lib/zookeeper-new")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Configuration file of the server.
     #[arg(value_name = "zoo.cfg")]
     path: PathBuf,
@@ -30,7 +30,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper export`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let print_summary = |Exported { snapshot, last, nodes }| {
         outln!("snapshot   {}", snapshot.display());
         outln!("nodes      {nodes}");

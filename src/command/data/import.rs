@@ -34,7 +34,7 @@ use crate::options::defines::Defines;
       Import using ZooKeeper's own configuration; both programs can keep their files in the same directories
   ringkeeper import /var/lib/zookeeper --log /var/log/zookeeper /etc/ringkeeper/zoo.cfg
       Import from a ZooKeeper whose dataLogDir differs from the one in this configuration")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// ZooKeeper's dataDir.
     #[arg(value_name = "DIR")]
     data_dir: PathBuf,
@@ -52,7 +52,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper import`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let import = async |config: &Config| {
         // Check whether the log directory is empty before the import creates a lock file in it.
         let is_log_unused = has_unused_log_dir(arguments, config);

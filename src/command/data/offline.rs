@@ -20,7 +20,7 @@ use crate::servers::server::{check_host, load_and_plan};
 ///
 /// If root has started the command, `work` runs as the owner of the data. `work` must then use [`owner::as_caller`] to
 /// access any other files.
-pub fn run<T>(
+pub(crate) fn run<T>(
     defines: &Defines,
     path: Option<&Path>,
     work: impl AsyncFnOnce(&Config) -> Result<T, RunError>,

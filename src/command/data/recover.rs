@@ -28,7 +28,7 @@ use crate::options::defines::Defines;
       Report what the other members have, and what would be lost
   ringkeeper recover /etc/ringkeeper/zoo.cfg
       Recover from this member, after confirmation")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Configuration file of the survivor.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
@@ -48,7 +48,7 @@ pub struct Arguments {
 
 /// Runs `ringkeeper recover`. Exits with 0 if the member is recovered or a dry run found no objection, with 1 if the
 /// recovery is refused or not confirmed, and with 3 if the member is running or has no usable data.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let work =
         async |config: &Config| recover::<OsHost>(config, &arguments.assume_lost, |plan| decide(arguments, plan)).await;
     offline::run(&arguments.defines, arguments.path.as_deref(), work, print_outcome)

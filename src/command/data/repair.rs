@@ -30,7 +30,7 @@ use crate::options::defines::Defines;
       Truncate the log, and report the damage, the new end and the saved files
   ringkeeper repair --accept-loss /etc/zookeeper/zoo.cfg
       Let a server whose log is missing start from its newest snapshot")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     defines: Defines,
     /// Accept the loss of missing data without a prompt. Without this option, the command asks for confirmation on a
@@ -43,7 +43,7 @@ pub struct Arguments {
 }
 
 /// Runs the repair. Exits with 0 if the data can be used afterwards, and with 1 if it cannot be repaired.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let repair = async |config: &Config| repair::repair::<OsHost>(config, |loss| confirm_loss(arguments, loss)).await;
     offline::run(&arguments.defines, arguments.path.as_deref(), repair, print_outcome)
 }

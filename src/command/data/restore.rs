@@ -34,7 +34,7 @@ Examples:
   ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg
       Restore the state at a point in time"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// State to restore: the zxid of the last transaction to include, or a time. For a standalone server, an age such
     /// as 90m also works.
     #[arg(long, value_name = "ZXID|TIME", default_value = "newest", value_parser = parse_target)]
@@ -64,7 +64,7 @@ fn parse_target(text: &str) -> Result<RecoveryTarget, ParsePointError> {
 }
 
 /// Runs `ringkeeper restore`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let restore = async |config: &Config| restore(&arguments.dir, arguments.at, config).await;
     offline::run(&arguments.defines, arguments.path.as_deref(), restore, print_summary)
 }

@@ -22,7 +22,7 @@ use crate::error::exit_code;
 
 Example:
   ringkeeper verify /backup/zookeeper")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Backup directory, or one of its timelines.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -32,7 +32,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper verify`, and prints each range of states as soon as it is verified.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     // `extended_types` allows TTL znodes, and has no effect if the backup contains none.
     let options = TreeOptions {
         owners: OwnerRules {

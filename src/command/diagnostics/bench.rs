@@ -69,7 +69,7 @@ const AUTH_HELP: &str = "Credentials for every session, as in digest:user:passwo
       Kill a member after 10 s, and chart the effect on clients
   ringkeeper bench report one.json other.json --html both.html
       Compare two saved results")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     report: Option<BenchSubcommand>,
     #[command(flatten)]
@@ -113,7 +113,7 @@ enum BenchSubcommand {
 
 /// Runs the benchmark or the comparison, and exits with 0 if there is a result. The result goes to stdout, and progress
 /// and warnings go to stderr.
-pub fn run(arguments: Arguments) -> ExitCode {
+pub(crate) fn run(arguments: Arguments) -> ExitCode {
     let outcome = match arguments.report {
         Some(BenchSubcommand::Report { results, html }) => compare(&results, html.as_deref()),
         None => measure(arguments),

@@ -47,7 +47,7 @@ use crate::servers::server::load_and_plan;
       Write the report to ./ringkeeper-doctor.txt
   ringkeeper doctor --output - /etc/ringkeeper/zoo.cfg | less
       Read the report without saving it")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// File to write the report to, or - for standard output.
     #[arg(long, value_name = "FILE", default_value = "ringkeeper-doctor.txt")]
     output: PathBuf,
@@ -61,7 +61,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper doctor`. It fails only if the report cannot be written.
-pub fn run(arguments: &Arguments, version: &str) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments, version: &str) -> ExitCode {
     let text = gather(arguments, version);
     if arguments.output.as_os_str() == "-" {
         return exit_code(print(&text));

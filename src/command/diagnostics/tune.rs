@@ -43,7 +43,7 @@ use report::{HostMeasurements, TuneReport};
       Check this host
   ringkeeper tune --write profile /etc/zookeeper/zoo.cfg
       Write a systemd unit, sysctl settings and udev rules to ./profile, and print how to install them")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     defines: Defines,
     /// Instead of checking the host, write files that set it up for the server to this directory.
@@ -73,7 +73,7 @@ enum WriteError {
 }
 
 /// Prints the report to stdout or, with `--write`, the installation instructions.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     // The report judges this process as if it were the server.
     huge_pages::decline();
     for warning in arguments.defines.warnings() {

@@ -27,7 +27,7 @@ const CREDENTIALS_ADVICE: &str = "Run the command on the server's host as root o
 
 /// Why a command failed. Each text begins with the server's address.
 #[derive(Debug, thiserror::Error)]
-pub enum AdminError {
+pub(crate) enum AdminError {
     /// The server is unreachable or overloaded, or does not have the command.
     #[error("{0}")]
     Unavailable(String),
@@ -45,13 +45,13 @@ impl From<NoResponse> for AdminError {
 }
 
 /// A connection to the admin port of one server.
-pub struct AdminPort {
+pub(crate) struct AdminPort {
     client: AdminClient,
 }
 
 impl AdminPort {
     /// Creates a client that is not yet connected.
-    pub fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, AdminError> {
+    pub(crate) fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, AdminError> {
         let value = authorization(credentials.0.as_ref());
         let header =
             HeaderValue::from_bytes(value.trim_end().as_bytes()).map_err(|_| AdminError::InvalidCredentials)?;
@@ -60,7 +60,7 @@ impl AdminPort {
     }
 
     /// Runs a command that only reads, and decodes its response.
-    pub async fn get<R: DeserializeOwned>(&mut self, command: &str) -> Result<R, AdminError> {
+    pub(crate) async fn get<R: DeserializeOwned>(&mut self, command: &str) -> Result<R, AdminError> {
         self.forget_closed_connection();
         let path = format!("/commands/{command}");
         let response = self.client.get(&path, RESPONSE_TIMEOUT).await?;
@@ -69,7 +69,11 @@ impl AdminPort {
     }
 
     /// Runs a command with `body` as its JSON request, and decodes its response.
-    pub async fn post<R: DeserializeOwned>(&mut self, command: &str, body: impl Serialize) -> Result<R, AdminError> {
+    pub(crate) async fn post<R: DeserializeOwned>(
+        &mut self,
+        command: &str,
+        body: impl Serialize,
+    ) -> Result<R, AdminError> {
         self.forget_closed_connection();
         let body = serde_json::to_vec(&body).expect("requests consist of numbers and flags");
         let path = format!("/commands/{command}");
@@ -115,7 +119,7 @@ fn is_about_credentials(status: StatusCode, reason: &str) -> bool {
 }
 
 /// Runs a command to its end, prints its error if it has one, and returns the exit code.
-pub fn run(command: impl Future<Output = Result<(), impl Display>>) -> ExitCode {
+pub(crate) fn run(command: impl Future<Output = Result<(), impl Display>>) -> ExitCode {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => exit_code(runtime.block_on(command)),
         Err(error) => fail(Exit::Unexpected, error),

@@ -45,7 +45,7 @@ Examples:
   ringkeeper drain http://two.example:8080/
       Select a member by its admin port"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// The member's server id, or its admin address (admin.serverPort) as HOST:PORT or as a URL.
     #[arg(value_name = "MEMBER", required_unless_present = "member", conflicts_with = "member")]
     target: Option<String>,
@@ -99,7 +99,7 @@ enum DrainError {
 }
 
 /// Runs `ringkeeper drain`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     admin_port::run(async {
         let client = select(arguments)?;
         let member = client.address().to_owned();

@@ -47,7 +47,7 @@ Examples:
   ringkeeper rebalance --dry-run
       Show how many connections each member has, and how many it would close"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     targets: Targets,
     /// The most connections that each member closes per second.
@@ -92,7 +92,7 @@ enum RebalanceError {
 }
 
 /// Runs `ringkeeper rebalance`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     admin_port::run(rebalance(arguments))
 }
 

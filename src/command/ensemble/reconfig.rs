@@ -24,7 +24,7 @@ use crate::options::client::ClientArguments;
       Preview adding server 4, and check whether it has caught up enough to vote
   ringkeeper reconfig --server one.example:2181 --remove 2 --auth digest:super:secret
       Remove server 2; if it is the leader, it hands over leadership first")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
     /// Add a member, or change an existing one: `server.N=host:port:port[:role];[host:]port`. May be repeated.
@@ -46,7 +46,7 @@ pub struct Arguments {
 
 /// Runs `ringkeeper reconfig`. Exits with 0 if the change was applied or is predicted to succeed, with 1 if it was or
 /// would be rejected, and with 2 if the arguments specify no change.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let listed = match arguments.members.as_deref().map(read_member_list).transpose() {
         Ok(listed) => listed,
         Err(error) => return fail(Exit::Configuration, format!("--members: {error}")),

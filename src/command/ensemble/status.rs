@@ -49,7 +49,7 @@ Examples:
   ringkeeper status --server one.example:2181 --all
       Get the member list from one server, and query every member"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
     /// Query all members of the ensemble, not only those in --server.
@@ -64,7 +64,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper status`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let seeds = &arguments.client.server.servers;
     let mut roster = Roster::default();
     let responses = future::block_on(survey(seeds, server_stats));

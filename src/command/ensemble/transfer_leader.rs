@@ -30,7 +30,7 @@ Examples:
   ringkeeper transfer-leader --server one.example:2181 --auth digest:super:secret --to 2 --dry-run
       Check whether member 2 can take over"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
     /// The server id of the new leader. By default, the leader chooses by priority, and then by lag.
@@ -42,7 +42,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper transfer-leader`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let client = arguments.client.client();
     report_exit(arguments.client.drive(&client, transfer(arguments, &client)))
 }

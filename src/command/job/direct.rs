@@ -14,7 +14,7 @@ use super::signals::ReceivedSignal;
 use super::{CommandInput, FAILED, processes, shell_code, sys};
 
 /// A running child process.
-pub struct DirectChild {
+pub(crate) struct DirectChild {
     pid: Pid,
     /// Whether the child leads its own process group. On a terminal it stays in this process's group, so that it can
     /// read from the terminal.
@@ -23,7 +23,10 @@ pub struct DirectChild {
 
 impl DirectChild {
     /// Starts the command `words`. The report arrives when that process has exited.
-    pub fn start(words: &[String], input: CommandInput) -> io::Result<(DirectChild, oneshot::Receiver<JobReport>)> {
+    pub(crate) fn start(
+        words: &[String],
+        input: CommandInput,
+    ) -> io::Result<(DirectChild, oneshot::Receiver<JobReport>)> {
         let has_group = File::open("/dev/tty").is_err();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
@@ -36,7 +39,7 @@ impl DirectChild {
     }
 
     /// Kills the child, its process group if it has one, and the descendants that /proc lists.
-    pub fn kill(&self) {
+    pub(crate) fn kill(&self) {
         let send = |signal: Signal| self.forward(ReceivedSignal::sent(signal.as_raw()));
         // Stop the child first. If it is a shell, it would otherwise start its next command when the current one is
         // killed.
@@ -50,7 +53,7 @@ impl DirectChild {
     }
 
     /// Sends a signal to the child or its process group, unless the terminal has already done so.
-    pub fn forward(&self, received: ReceivedSignal) {
+    pub(crate) fn forward(&self, received: ReceivedSignal) {
         let Some(signal) = Signal::from_named_raw(received.number) else {
             return;
         };

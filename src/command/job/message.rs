@@ -24,7 +24,7 @@ const NOT_STARTED: u8 = b'n';
 
 /// A message from the holder to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SupervisorOrder {
+pub(crate) enum SupervisorOrder {
     /// Kill the job at this time of the boot clock, unless another deadline arrives first.
     Deadline(Millis),
     /// Pass this signal on to the job.
@@ -33,7 +33,7 @@ pub enum SupervisorOrder {
 
 /// The supervisor's only message to the holder, sent when the job has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JobReport {
+pub(crate) enum JobReport {
     /// The job ended. Holds the command's exit code.
     Ended(i32),
     /// The deadline passed before the whole job had ended. Holds the command's exit code.
@@ -52,7 +52,7 @@ impl SupervisorOrder {
 
     /// Sends the order without blocking. If the supervisor is not reading, the order is dropped and its earlier
     /// deadline applies.
-    pub fn send(self, socket: &UnixStream) {
+    pub(crate) fn send(self, socket: &UnixStream) {
         let bytes = match self {
             SupervisorOrder::Deadline(time) => encode(DEADLINE, time.to_i64()),
             SupervisorOrder::Forward(signal) if signal.is_typed => encode(TYPED_SIGNAL, signal.number.into()),
@@ -62,7 +62,7 @@ impl SupervisorOrder {
     }
 
     /// Receives an order. Returns `None` if the holder has exited.
-    pub fn receive(socket: &UnixStream) -> Option<SupervisorOrder> {
+    pub(crate) fn receive(socket: &UnixStream) -> Option<SupervisorOrder> {
         match receive(socket)? {
             (DEADLINE, time) => Some(SupervisorOrder::Deadline(Millis::new(time))),
             (tag, number) => Some(SupervisorOrder::Forward(ReceivedSignal {
@@ -75,7 +75,7 @@ impl SupervisorOrder {
 
 impl JobReport {
     /// Sends the report to the holder.
-    pub fn send(self, mut socket: &UnixStream) {
+    pub(crate) fn send(self, mut socket: &UnixStream) {
         let (tag, number) = match self {
             JobReport::Ended(code) => (ENDED, code),
             JobReport::Killed(code) => (KILLED, code),
@@ -87,7 +87,7 @@ impl JobReport {
     }
 
     /// Receives the report. Returns `None` if the supervisor exited without sending one.
-    pub fn receive(socket: &UnixStream) -> Option<JobReport> {
+    pub(crate) fn receive(socket: &UnixStream) -> Option<JobReport> {
         let (tag, number) = receive(socket)?;
         let number = i32::try_from(number).ok()?;
         Some(match tag {

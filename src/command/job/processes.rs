@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process
 
 /// One entry of /proc.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Process {
+pub(crate) struct Process {
     pub pid: Pid,
     name: String,
     parent: Option<Pid>,
@@ -22,7 +22,7 @@ pub struct Process {
 
 impl Process {
     /// Reads a process's entry. Returns `None` if the process has exited.
-    pub fn read(pid: Pid) -> Option<Process> {
+    pub(crate) fn read(pid: Pid) -> Option<Process> {
         let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
         Process::parse(pid, &String::from_utf8_lossy(&stat))
     }
@@ -52,7 +52,7 @@ impl Process {
     }
 
     /// Sends SIGKILL. Returns false if that is not permitted.
-    pub fn kill(&self) -> bool {
+    pub(crate) fn kill(&self) -> bool {
         kill_process(self.pid, Signal::KILL) != Err(Errno::PERM)
     }
 }
@@ -82,7 +82,7 @@ pub(crate) fn adopt_orphans() -> io::Result<()> {
 }
 
 /// Returns all descendants, parents first, except for the `spared` processes and their descendants.
-pub fn descendants(spared: &[Pid]) -> Vec<Process> {
+pub(crate) fn descendants(spared: &[Pid]) -> Vec<Process> {
     descendants_of(getpid(), spared)
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn descendants_of(ancestor: Pid, spared: &[Pid]) -> Vec<Process> {
 }
 
 /// Reaps every child that has ended, without waiting. Returns whether any child is left.
-pub fn reap(mut on_ended: impl FnMut(Pid, WaitStatus)) -> bool {
+pub(crate) fn reap(mut on_ended: impl FnMut(Pid, WaitStatus)) -> bool {
     loop {
         match wait(WaitOptions::NOHANG) {
             Ok(Some((pid, status))) => on_ended(pid, status),

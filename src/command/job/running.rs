@@ -22,13 +22,13 @@ use super::{CommandInput, FAILED, SIGNALLED, sys};
 use crate::options::credentials::without_credentials;
 
 /// A job that has been started.
-pub struct RunningJob {
+pub(crate) struct RunningJob {
     socket: UnixStream,
 }
 
 impl RunningJob {
     /// Starts `command` under a supervisor. The report arrives when the job has ended.
-    pub fn start(
+    pub(crate) fn start(
         command: &[String],
         input: CommandInput,
         deadline: Millis,
@@ -42,7 +42,7 @@ impl RunningJob {
     }
 
     /// Sends an order to the supervisor, without blocking.
-    pub fn order(&self, order: SupervisorOrder) {
+    pub(crate) fn order(&self, order: SupervisorOrder) {
         order.send(&self.socket);
     }
 }
@@ -63,7 +63,7 @@ pub(crate) fn supervisor_command(command: &[String], deadline: Millis) -> io::Re
 }
 
 /// Starts `command` with its input and variables, and calls `wait` on another thread.
-pub fn spawn(
+pub(crate) fn spawn(
     mut command: Command,
     input: CommandInput,
     wait: impl FnOnce(Child) -> JobReport + Send + 'static,

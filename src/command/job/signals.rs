@@ -16,7 +16,7 @@ const SI_KERNEL: i32 = 0x80;
 
 /// A signal that has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReceivedSignal {
+pub(crate) struct ReceivedSignal {
     pub number: i32,
     /// Whether it came from a key press on the terminal, in which case the whole foreground process group has received
     /// it.
@@ -25,7 +25,7 @@ pub struct ReceivedSignal {
 
 impl ReceivedSignal {
     /// Creates a signal that did not come from the terminal, so that it must be forwarded to every process.
-    pub fn sent(number: i32) -> ReceivedSignal {
+    pub(crate) fn sent(number: i32) -> ReceivedSignal {
         ReceivedSignal {
             number,
             is_typed: false,
@@ -34,7 +34,10 @@ impl ReceivedSignal {
 }
 
 /// Calls `deliver` on a new thread for each forwarded signal and each of `others`, until it returns false.
-pub fn listen(others: &[i32], mut deliver: impl FnMut(ReceivedSignal) -> bool + Send + 'static) -> io::Result<()> {
+pub(crate) fn listen(
+    others: &[i32],
+    mut deliver: impl FnMut(ReceivedSignal) -> bool + Send + 'static,
+) -> io::Result<()> {
     let mut signals = SignalsInfo::<WithRawSiginfo>::new(unless_ignored(FORWARDED.iter().chain(others)))?;
     let forward = move || {
         for info in signals.forever() {

@@ -48,7 +48,7 @@ const SLEEP_MAX_MS: i64 = 250;
 const WAIT_REPORT_DELAY_MS: i64 = 2_000;
 
 /// Runs the supervisor if this process was started as one. Call it before anything else.
-pub fn supervise_if_asked() -> Option<ExitCode> {
+pub(crate) fn supervise_if_asked() -> Option<ExitCode> {
     let mut words = env::args_os().skip(1);
     if words.next()? != ARGUMENT {
         return None;

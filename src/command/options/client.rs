@@ -23,7 +23,7 @@ use crate::error::{CommandError, report_exit};
 use crate::signals::{SIGNALLED, signals};
 
 /// How long the ensemble may be unreachable before a command reports it.
-pub const RESPONSE_TIMEOUT_MS: i64 = 5_000;
+pub(crate) const RESPONSE_TIMEOUT_MS: i64 = 5_000;
 /// The pseudo-scheme that selects authentication with a Kerberos ticket. It may be followed by the servers' principal,
 /// which defaults to [`DEFAULT_PRINCIPAL`].
 pub(crate) const KERBEROS: &str = "kerberos";
@@ -31,7 +31,7 @@ const DEFAULT_PRINCIPAL: &str = "zookeeper/_HOST";
 
 #[derive(Clone, Debug, Args)]
 #[expect(missing_docs, reason = "clap would show a doc comment as help text")]
-pub struct ClientArguments {
+pub(crate) struct ClientArguments {
     /// Connect string: the client addresses of one or more servers, optionally followed by a chroot that all paths are
     /// relative to.
     #[arg(
@@ -60,7 +60,7 @@ pub struct ClientArguments {
 impl ClientArguments {
     /// Returns the client configuration for these options. It has no connect timeout, because each command decides how
     /// long it waits.
-    pub fn config(&self) -> Config {
+    pub(crate) fn config(&self) -> Config {
         let session_timeout = Duration::from_millis(self.session_timeout.into());
         let mut config = Config::from(self.server.clone())
             .session_timeout(session_timeout)
@@ -83,12 +83,12 @@ impl ClientArguments {
     }
 
     /// Creates a client that is not yet connected. [`drive`](Self::drive) runs it on the calling thread.
-    pub fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         self.config().into_client()
     }
 
     /// Runs `work` on `client`, warns about unprotected nodes, and closes the session.
-    pub fn drive<T>(
+    pub(crate) fn drive<T>(
         &self,
         client: &Client,
         work: impl Future<Output = Result<T, CommandError>>,
@@ -116,12 +116,12 @@ impl ClientArguments {
     }
 
     /// Returns the session configuration for these options.
-    pub fn session_config(&self) -> SessionConfig {
+    pub(crate) fn session_config(&self) -> SessionConfig {
         self.config().session_config()
     }
 
     /// Runs a short-lived command. Fails if no server responds within [`RESPONSE_TIMEOUT_MS`].
-    pub fn run(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
+    pub(crate) fn run(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
         self.run_in_session(async |client| future::or(work(client), self.fail_if_unreachable(client)).await)
     }
 
@@ -159,7 +159,7 @@ impl ClientArguments {
     }
 
     /// Calls `show` now and after every event, until stdout is closed.
-    pub fn follow(&self, mut show: impl AsyncFnMut(&Client) -> Result<(), CommandError>) -> ExitCode {
+    pub(crate) fn follow(&self, mut show: impl AsyncFnMut(&Client) -> Result<(), CommandError>) -> ExitCode {
         self.run_until_signalled(async |client| {
             while !is_pipe_closed() {
                 let change_count = client.change_count();
@@ -196,7 +196,7 @@ async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCod
 
 /// Why the value of `--session-timeout` is invalid.
 #[derive(Debug, thiserror::Error)]
-pub enum SessionTimeoutError {
+pub(crate) enum SessionTimeoutError {
     /// The value is not a duration.
     #[error(transparent)]
     Syntax(#[from] DurationError),
@@ -209,7 +209,7 @@ pub enum SessionTimeoutError {
 ///
 /// # Errors
 /// If `text` is not a duration, or does not fit the protocol.
-pub fn session_timeout_ms(text: &str) -> Result<u32, SessionTimeoutError> {
+pub(crate) fn session_timeout_ms(text: &str) -> Result<u32, SessionTimeoutError> {
     let timeout = duration::millis(text)?;
     u32::try_from(duration::to_millis(timeout)).map_err(|_| SessionTimeoutError::TooLong)
 }

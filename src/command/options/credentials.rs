@@ -21,7 +21,7 @@ const FILE_LEN_MAX: u64 = 64 << 10;
 
 /// An authentication scheme, and the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Auth {
+pub(crate) struct Auth {
     /// The scheme, such as `digest`.
     pub scheme: String,
     /// The text after the scheme, such as `user:password`.
@@ -68,7 +68,7 @@ enum FileError {
 
 /// The scheme and the credentials, from the first source that provides them.
 #[derive(Clone, Debug)]
-pub struct Credentials(pub Option<Auth>);
+pub(crate) struct Credentials(pub Option<Auth>);
 
 #[derive(Args)]
 struct AuthOptions {
@@ -131,7 +131,7 @@ fn parse(value: &OsStr) -> Result<Auth, FormatError> {
 
 /// Parses the value of `--auth`. Unlike clap's own parsers, it does not repeat a rejected value in the error.
 #[derive(Clone)]
-pub struct AuthParser;
+pub(crate) struct AuthParser;
 
 impl TypedValueParser for AuthParser {
     type Value = Auth;
@@ -144,7 +144,7 @@ impl TypedValueParser for AuthParser {
 
 /// Reads the file that `--auth-file` names.
 #[derive(Clone)]
-pub struct AuthFileParser;
+pub(crate) struct AuthFileParser;
 
 impl TypedValueParser for AuthFileParser {
     type Value = Auth;

@@ -4,7 +4,7 @@ use clap::Args;
 use config::Define;
 
 #[derive(Debug, Default, Args)]
-pub struct Defines {
+pub(crate) struct Defines {
     /// Set a property, like a Java system property for ZooKeeper: -Dzookeeper.snapCount=50000, -Djute.maxbuffer=4194304
     /// or -Dringkeeper.layout=single. A setting in zoo.cfg takes precedence. May be repeated.
     #[arg(short = 'D', value_name = "NAME=VALUE", allow_hyphen_values = true)]
@@ -16,12 +16,12 @@ pub struct Defines {
 
 impl Defines {
     /// Returns the properties in command-line order.
-    pub fn properties(&self) -> Vec<Define> {
+    pub(crate) fn properties(&self) -> Vec<Define> {
         self.define.iter().map(|text| Define::parse(text)).collect()
     }
 
     /// Returns a warning for each JVM option.
-    pub fn warnings(&self) -> impl Iterator<Item = String> + '_ {
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> + '_ {
         self.jvm
             .iter()
             .map(|text| format!("-X{text}: has no effect, because Ringkeeper does not use a JVM"))

@@ -5,7 +5,7 @@ use config::Define;
 
 /// The option `--migrate`.
 #[derive(Debug, Args)]
-pub struct MigrateOption {
+pub(crate) struct MigrateOption {
     /// Replace a ZooKeeper that uses the same directories, or prepare its return.
     #[arg(
         long = "migrate",
@@ -19,7 +19,7 @@ pub struct MigrateOption {
 
 impl MigrateOption {
     /// Returns the property that the direction implies, if any. ZooKeeper accepts only computed session passwords.
-    pub fn property(&self) -> Option<Define> {
+    pub(crate) fn property(&self) -> Option<Define> {
         let returns = self.direction == Direction::ToZookeeper;
         returns.then(|| Define::parse("ringkeeper.sessionPasswords=computed"))
     }
@@ -27,7 +27,7 @@ impl MigrateOption {
 
 /// Which program is to serve the data next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Direction {
+pub(crate) enum Direction {
     /// Neither import nor export. An empty variable means the same.
     // YAML turns `off` into `false`.
     #[value(aliases = ["", "false"])]

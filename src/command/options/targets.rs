@@ -21,7 +21,7 @@ const LOCAL_CLIENT_PORT: &str = "127.0.0.1:2181";
 const LOCAL_ADMIN_PORT: &str = "127.0.0.1:8080";
 
 #[derive(Debug, Args)]
-pub struct Targets {
+pub(crate) struct Targets {
     /// The servers to use: a connect string, or admin addresses or URLs. [environment: RINGKEEPER_CONNECT] [default:
     /// 127.0.0.1:2181, or the admin port 127.0.0.1:8080 if no Ringkeeper responds there]
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT…]")]
@@ -36,7 +36,7 @@ pub struct Targets {
 
 /// Why the options select no server.
 #[derive(Debug, thiserror::Error)]
-pub enum TargetError {
+pub(crate) enum TargetError {
     #[error(transparent)]
     Syntax(#[from] ServersError),
     #[error("{VARIABLE}: {0}")]
@@ -53,7 +53,7 @@ pub enum TargetError {
 
 impl Targets {
     /// Returns a client for each selected server, and at least one.
-    pub fn clients(&self) -> Result<Vec<AdminClient>, TargetError> {
+    pub(crate) fn clients(&self) -> Result<Vec<AdminClient>, TargetError> {
         let servers = ensemble(&self.server)?;
         if self.all || !self.member.is_empty() {
             let ids = if self.all {
@@ -77,14 +77,14 @@ impl Targets {
 
 /// A connect string, or a list of addresses and URLs. A chroot and the paths of URLs are ignored.
 #[derive(Clone, Debug)]
-pub struct Servers {
+pub(crate) struct Servers {
     addresses: Vec<Address>,
     needs_tls: bool,
 }
 
 /// Why a text is not a list of servers.
 #[derive(Debug, thiserror::Error)]
-pub enum ServersError {
+pub(crate) enum ServersError {
     #[error(transparent)]
     ConnectString(#[from] ConnectStringError),
     #[error("expected a URL with a port, as in http://one.example:8080/")]
@@ -117,7 +117,7 @@ impl FromStr for Servers {
 }
 
 /// Returns the servers in `option`, or else those in the environment, or else the one on this host.
-pub fn ensemble(option: &[Servers]) -> Result<Vec<Address>, TargetError> {
+pub(crate) fn ensemble(option: &[Servers]) -> Result<Vec<Address>, TargetError> {
     if !option.is_empty() {
         return addresses(option);
     }
@@ -126,13 +126,13 @@ pub fn ensemble(option: &[Servers]) -> Result<Vec<Address>, TargetError> {
 }
 
 /// Returns a client for the member `id` of the ensemble at `servers`.
-pub fn member(servers: Vec<Address>, id: u64) -> AdminClient {
+pub(crate) fn member(servers: Vec<Address>, id: u64) -> AdminClient {
     let locator = locate::locator(move || locate::member(&servers, id).map(Some));
     AdminClient::new(&format!("member {id}")).with_locator(locator)
 }
 
 /// Returns a client for one admin address or URL. A client address is rejected, because it may belong to a proxy.
-pub fn admin_address(text: &str) -> Result<AdminClient, TargetError> {
+pub(crate) fn admin_address(text: &str) -> Result<AdminClient, TargetError> {
     let servers = addresses(&[text.parse()?])?;
     let Ok([server]) = <[Address; 1]>::try_from(servers) else {
         return Err(TargetError::SeveralServers(text.to_owned()));

@@ -10,7 +10,7 @@ use tls::verify::explain_to_client;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "TLS options")]
 #[expect(missing_docs, reason = "clap would show a doc comment as help text")]
-pub struct TlsArguments {
+pub(crate) struct TlsArguments {
     /// Connect with TLS, and verify servers with the CA certificates in this file (PEM, PKCS12 or JKS). The port must
     /// be a TLS port: the secureClientPort, or an admin port with HTTPS.
     #[arg(long, global = true, env = "RINGKEEPER_TLS", value_name = "FILE")]
@@ -25,7 +25,7 @@ pub struct TlsArguments {
 
 /// Why the TLS options cannot be applied.
 #[derive(Debug, thiserror::Error)]
-pub enum TlsError {
+pub(crate) enum TlsError {
     /// Another TLS option is set without `--tls`.
     #[error("--tls-key and --tls-password-file require --tls")]
     MissingTls,
@@ -47,7 +47,7 @@ impl TlsArguments {
     /// # Errors
     /// A file cannot be read, or does not contain usable certificates or keys. Or another option is set without
     /// `--tls`.
-    pub fn apply(&self) -> Result<(), TlsError> {
+    pub(crate) fn apply(&self) -> Result<(), TlsError> {
         // clap cannot check this if `--tls` precedes the command's name and the other option follows it.
         let trusted = match (&self.tls, &self.tls_key, &self.tls_password_file) {
             (Some(trusted), ..) => trusted,

@@ -46,7 +46,7 @@ pub(crate) fn accept_everywhere(root: Command) -> Command {
 }
 
 /// Returns whether the command that was given connects to a server.
-pub fn is_client(root: &ArgMatches) -> bool {
+pub(crate) fn is_client(root: &ArgMatches) -> bool {
     root.subcommand().is_some_and(|(name, command)| match name {
         BENCH => command.subcommand().is_none(),
         _ => !NOT_CLIENTS.contains(&name),

@@ -17,21 +17,21 @@ use crate::error::exit_code;
   ringkeeper completions fish > ~/.config/fish/completions/ringkeeper.fish
   ringkeeper completions zsh > ~/.zfunc/_ringkeeper
       For zsh, also add `fpath+=~/.zfunc` before `compinit` in ~/.zshrc")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Shell to generate the script for.
     #[arg(value_name = "SHELL")]
     shell: Shell,
 }
 
 /// Prints the completion script to stdout.
-pub fn run(arguments: &Arguments, definition: Command) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments, definition: Command) -> ExitCode {
     let script = script(arguments.shell, definition);
     exit_code(print(script))
 }
 
 /// Returns the completion script for `shell`. Hidden subcommands are removed first, because the script would offer them
 /// too.
-pub fn script(shell: Shell, definition: Command) -> String {
+pub(crate) fn script(shell: Shell, definition: Command) -> String {
     let subcommands = definition
         .get_subcommands()
         .filter(|command| !command.is_hide_set())

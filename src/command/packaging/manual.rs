@@ -14,7 +14,7 @@ use proto::VERSION_TEXT;
 const EXAMPLES: [&str; 2] = ["Examples:", "Example:"];
 
 /// Returns the file name and text of the pages for `root` and all its subcommands.
-pub fn pages(root: Command) -> io::Result<Vec<(String, String)>> {
+pub(crate) fn pages(root: Command) -> io::Result<Vec<(String, String)>> {
     // Pages for the `help` subcommand would duplicate the others.
     let mut root = root.disable_help_subcommand(true);
     root.build();

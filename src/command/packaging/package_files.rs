@@ -26,14 +26,14 @@ const COMPLETIONS: [(Shell, &str, &str); 3] = [
 #[command(after_help = "Example:
   ringkeeper package-files root
       Write root/usr/share/man/man1/ringkeeper.1 and the other files")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Staging directory that represents the root of the target system.
     #[arg(value_name = "DIRECTORY")]
     root: PathBuf,
 }
 
 /// Writes each file at its installed path below `root`.
-pub fn run(arguments: &Arguments, definition: Command) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments, definition: Command) -> ExitCode {
     match write(&arguments.root, definition) {
         Ok(()) => Exit::Success.into(),
         Err(error) => {

@@ -36,7 +36,7 @@ use crate::preflight;
 #[command(after_help = "Example:
   ringkeeper check-config -Djute.maxbuffer=4194304 /etc/zookeeper/zoo.cfg
       Print one setting per line, as in: tickTime=2000  (/etc/zookeeper/zoo.cfg:1)")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     defines: Defines,
     /// Make the server with this process id reload the file, and print only the errors. The checks and exit codes are
@@ -54,7 +54,7 @@ pub struct Arguments {
 }
 
 /// Prints settings to standard output, warnings and errors to standard error.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     for warning in arguments.defines.warnings() {
         errln!("warning: {warning}");
     }

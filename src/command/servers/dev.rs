@@ -42,7 +42,7 @@ const STOP_SIGNALS: [i32; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
       Start three members, on the client ports 2181 to 2183 if they are free
   ringkeeper dev --members 5 --port 0
       Start five members on any free ports")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Number of members.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u8).range(1..=MEMBERS_MAX))]
     members: u8,
@@ -69,7 +69,7 @@ enum Startup {
 }
 
 /// Runs `ringkeeper dev`. Exits with 0 after a signal, and with 1 if the ensemble cannot start or be removed.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     exit_code(serve(arguments))
 }
 

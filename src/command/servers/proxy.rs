@@ -33,7 +33,7 @@ const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
       Serve clients on port 2181, in front of three members
   ringkeeper proxy --config /etc/ringkeeper/proxy.toml
       Read the settings from a file")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// TOML file whose keys are the names of the other options. Options on the command line take precedence.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -53,7 +53,7 @@ enum ServeError {
 }
 
 /// Runs the proxy. The reason for any failure is logged.
-pub fn run(arguments: Arguments) -> ExitCode {
+pub(crate) fn run(arguments: Arguments) -> ExitCode {
     huge_pages::decline();
     let config = match Config::load(arguments.flags, arguments.config) {
         Ok(config) => config,

@@ -41,7 +41,7 @@ use crate::{huge_pages, preflight};
       Start a standalone server on port 2181, with its data in ./ringkeeper-data
   ringkeeper server -Djute.maxbuffer=4194304 /etc/zookeeper/zoo.cfg
       Start a server with an existing ZooKeeper configuration")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     defines: Defines,
     /// Exit code to use instead of 1 after an error that a restart cannot fix, such as a damaged log. A service manager
@@ -86,7 +86,7 @@ impl Placement {
 }
 
 /// Runs the server. The reason for any failure is logged.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     huge_pages::decline();
     if let Err(error) = signals::end_on_early_signals() {
         tracing::warn!("cannot handle signals during the start: {error}");

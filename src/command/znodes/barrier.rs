@@ -28,7 +28,7 @@ Examples:
   ringkeeper barrier pass /load-test --members 8 -- ./load.sh
       Start a script on eight hosts together, and exit when all of them have finished"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -74,7 +74,7 @@ struct BarrierPath {
 }
 
 /// Runs `ringkeeper barrier`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Close(BarrierPath { path }) => client.run(async |session| {

@@ -10,7 +10,7 @@ pub(super) enum Change {
 
 impl Change {
     /// Returns the character that starts a line of text output.
-    pub fn sign(self) -> char {
+    pub(crate) fn sign(self) -> char {
         match self {
             Change::Added => '+',
             Change::Changed => '~',
@@ -19,7 +19,7 @@ impl Change {
     }
 
     /// Returns the value of the field `change` in JSON output.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Change::Added => "added",
             Change::Changed => "changed",

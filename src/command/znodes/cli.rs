@@ -51,7 +51,7 @@ Examples:
   ringkeeper cli --backup /backup/zookeeper deletions /config
       List when /config or its descendants were deleted, and by which session"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
     /// Print the command's output as JSON.
@@ -129,7 +129,7 @@ fn parse_zkcli_options(arguments: &Arguments) -> Result<Invocation, CommandError
 }
 
 /// Runs `ringkeeper cli`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     report_exit(start(arguments))
 }
 

@@ -55,7 +55,7 @@ Examples:
   ringkeeper config render /config/shop app.conf.template --to app.conf --watch -- systemctl reload shop
       Keep a file up to date, and reload a service whenever the file changes"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -201,7 +201,7 @@ fn read_stdin() -> io::Result<Vec<u8>> {
 }
 
 /// Runs `ringkeeper config`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Get { paths, key, json } => {

@@ -26,7 +26,7 @@ Examples:
   ringkeeper counter get /stock/4711
       Print the current value"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Action,
     /// Encoding of the counter. By default, it is detected from the existing value, and a new counter uses long. A
@@ -76,7 +76,7 @@ enum Action {
 }
 
 /// Runs `ringkeeper counter`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let form = arguments.form.map(|form| match form {
         EncodingName::Long => Form::Long,
         EncodingName::Int => Form::Int,

@@ -39,7 +39,7 @@ Examples:
   ringkeeper discover pick /services/web --by crc32 --key user42
       Print one instance's address; a key maps to the same instance while that is registered"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -77,7 +77,7 @@ struct ServicePath {
 }
 
 /// Runs `ringkeeper discover`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Register(options) => register::run(client, options),

@@ -34,7 +34,7 @@ Examples:
   ringkeeper elect /services/billing/leader --show
       List the leader and the waiting candidates"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Path of the election's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -62,7 +62,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper elect`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     if arguments.show {
         return arguments.client.run(async |client| show(arguments, client).await);
     }

@@ -34,7 +34,7 @@ Examples:
   ringkeeper group watch /workers
       Print members as they join (+) and leave (-)"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -87,7 +87,7 @@ struct Listing {
 }
 
 /// Runs `ringkeeper group`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Join {

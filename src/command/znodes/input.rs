@@ -26,7 +26,7 @@ const SEND_FAILED: u8 = 1;
 
 #[derive(Debug, Args)]
 #[expect(missing_docs, reason = "clap would show a doc comment as help text")]
-pub struct Input {
+pub(crate) struct Input {
     /// Data to send, one item per argument. By default, all of standard input is sent as one item.
     #[arg(value_name = "TEXT", conflicts_with_all = ["lines", "file"])]
     text: Vec<String>,

@@ -11,19 +11,19 @@ use futures_lite::{StreamExt, future};
 use runtime::task_limit::explain_thread;
 
 /// The maximum length of a line or value, in bytes. The client could not read a longer znode.
-pub const INPUT_LEN_MAX: usize = 64 << 20;
+pub(crate) const INPUT_LEN_MAX: usize = 64 << 20;
 /// The size of the read buffer. A batch of several lines has at most twice as many bytes.
 const BUFFER_LEN: usize = 64 << 10;
 
 /// Lines without their line endings.
-pub type Batch = Vec<Vec<u8>>;
+pub(crate) type Batch = Vec<Vec<u8>>;
 
 /// The lines of an input, in batches.
-pub struct LineStream(mpsc::Receiver<io::Result<Batch>>);
+pub(crate) struct LineStream(mpsc::Receiver<io::Result<Batch>>);
 
 impl LineStream {
     /// Starts reading. A batch holds up to `batch_len_max` lines that arrived together, and never waits for more.
-    pub fn start(input: impl Read + Send + 'static, batch_len_max: usize) -> io::Result<LineStream> {
+    pub(crate) fn start(input: impl Read + Send + 'static, batch_len_max: usize) -> io::Result<LineStream> {
         let (mut sender, receiver) = mpsc::channel(0);
         let read = move || {
             for batch in Batches::new(input, batch_len_max) {
@@ -44,7 +44,7 @@ impl LineStream {
     }
 
     /// Waits for the next batch. Returns `None` at the end of the input.
-    pub async fn next(&mut self) -> io::Result<Option<Batch>> {
+    pub(crate) async fn next(&mut self) -> io::Result<Option<Batch>> {
         // Yield first. With endless input, a batch is always ready, and signals and the session would never be served.
         future::yield_now().await;
         self.0.next().await.transpose()
@@ -52,7 +52,7 @@ impl LineStream {
 }
 
 /// Splits an input into batches of lines.
-pub struct Batches<R> {
+pub(crate) struct Batches<R> {
     reader: BufReader<R>,
     len_max: usize,
     is_at_start: bool,
@@ -60,7 +60,7 @@ pub struct Batches<R> {
 
 impl<R: Read> Batches<R> {
     /// Creates an iterator whose batches have at most `len_max` lines.
-    pub fn new(input: R, len_max: usize) -> Batches<R> {
+    pub(crate) fn new(input: R, len_max: usize) -> Batches<R> {
         Batches {
             reader: BufReader::with_capacity(BUFFER_LEN, input),
             len_max,

@@ -51,7 +51,7 @@ Examples:
       Run one job at a time per customer, with all customers spread over 64 locks
   ringkeeper lock /jobs/nightly --show
       List who holds the lock and who waits for it")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Path of the lock's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -93,7 +93,7 @@ impl Arguments {
 }
 
 /// Runs `ringkeeper lock`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     if arguments.show {
         return arguments.client.run(async |client| show(arguments, client).await);
     }

@@ -41,7 +41,7 @@ Examples:
   ringkeeper queue pop /mails --timeout 0
       Remove and print an item, if one is available now"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -105,7 +105,7 @@ struct QueuePath {
 }
 
 /// Runs `ringkeeper queue`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Push { znode, input, priority } => push(client, input, &znode.path, *priority),

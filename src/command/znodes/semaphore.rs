@@ -23,7 +23,7 @@ Examples:
   ringkeeper semaphore /downloads --leases 3 -- ./download.sh
       Run at most three downloads at a time across all hosts"
 )]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// Path of the semaphore's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -45,7 +45,7 @@ pub struct Arguments {
 }
 
 /// Runs `ringkeeper semaphore`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     Job::execute(&arguments.client, arguments.timeout, async |job| {
         let layout = if arguments.kazoo {
             Layout::Kazoo

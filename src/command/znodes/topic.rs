@@ -38,7 +38,7 @@ const PRINT_FAILED: u8 = 1;
       Print new messages as they arrive
   ringkeeper topic subscribe /news --as mailer -- ./mail.sh
       Run the script with each message on its standard input, and resume from the saved offset next time")]
-pub struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -135,7 +135,7 @@ fn start_position(text: &str) -> Result<StartPosition, &'static str> {
 }
 
 /// Runs `ringkeeper topic`, and returns its exit code.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.action {
         Action::Publish {
             znode,

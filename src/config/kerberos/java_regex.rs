@@ -31,7 +31,7 @@ pub(crate) enum Piece {
 
 impl Piece {
     /// Returns the literal, or the text that `group` returns for the index.
-    pub fn text<'t>(&'t self, group: impl FnOnce(usize) -> &'t str) -> &'t str {
+    pub(crate) fn text<'t>(&'t self, group: impl FnOnce(usize) -> &'t str) -> &'t str {
         match self {
             Piece::Literal(text) => text,
             Piece::Group(index) => group(*index),
@@ -50,7 +50,7 @@ pub(crate) struct Replacement {
 
 impl Replacement {
     /// Compiles the replacement of the first match of `pattern`, or of every match if `is_global` is set.
-    pub fn new(pattern: &str, template: &str, is_global: bool) -> Result<Replacement, PatternError> {
+    pub(crate) fn new(pattern: &str, template: &str, is_global: bool) -> Result<Replacement, PatternError> {
         let pattern = compile(&translate(pattern)?)?;
         Ok(Replacement {
             template: parse_template(template, &pattern),
@@ -60,12 +60,12 @@ impl Replacement {
     }
 
     /// Returns whether every `$` and `\` in the template refers to something.
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.template.is_some()
     }
 
     /// Replaces the matches in `text`. Returns `None` if the pattern matches and the template is invalid.
-    pub fn apply(&self, text: &str) -> Option<String> {
+    pub(crate) fn apply(&self, text: &str) -> Option<String> {
         let mut out = String::new();
         let mut copied_len = 0;
         let mut search_from = 0;

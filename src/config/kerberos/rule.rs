@@ -56,7 +56,7 @@ pub(crate) enum Outcome {
 
 impl Rule {
     /// Parses the rule at the start of `text`, and returns it with the remaining text.
-    pub fn parse(text: &str) -> Result<(Rule, &str), ParseRuleError> {
+    pub(crate) fn parse(text: &str) -> Result<(Rule, &str), ParseRuleError> {
         if let Some(rest) = text.strip_prefix("DEFAULT") {
             return Ok((Rule::Default, rest));
         }
@@ -82,7 +82,7 @@ impl Rule {
     }
 
     /// Describes why the rule cannot produce a name, if so.
-    pub fn defect(&self) -> Option<&'static str> {
+    pub(crate) fn defect(&self) -> Option<&'static str> {
         let Rule::Custom(rule) = self else { return None };
         if rule.format.is_none() {
             return Some("has a $ in its format that is not the number of a component");
@@ -96,7 +96,7 @@ impl Rule {
 
     /// Applies the rule to a realm followed by the components of a principal. Returns `None` if the next rule is to be
     /// tried.
-    pub fn apply(&self, parts: &[&str], default_realm: Option<&str>) -> Option<Outcome> {
+    pub(crate) fn apply(&self, parts: &[&str], default_realm: Option<&str>) -> Option<Outcome> {
         match self {
             Rule::Default => {
                 let realm = parts[0];

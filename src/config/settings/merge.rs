@@ -43,7 +43,7 @@ enum MeantFor {
 
 impl Settings {
     /// Merges the definitions and the file. Problems and warnings are collected in the result.
-    pub fn merge(defines: &[Define], file: Option<(&Path, &[Property])>) -> Settings {
+    pub(crate) fn merge(defines: &[Define], file: Option<(&Path, &[Property])>) -> Settings {
         let mut settings = Settings::default();
         let mut given = BTreeMap::new();
 

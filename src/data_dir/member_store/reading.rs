@@ -43,7 +43,7 @@ const NOT_FOUND: LogLookup = LogLookup {
 };
 
 /// Log entries with their zxids.
-pub type Entries = Vec<(Zxid, Bytes)>;
+pub(crate) type Entries = Vec<(Zxid, Bytes)>;
 
 /// Cached cursors at the positions where learners stopped reading, least recently used first.
 pub(super) struct Readers<D: Disk> {

@@ -16,7 +16,7 @@ use super::dir_check::{DirMismatch, ShortLog};
 
 /// Builds the messages for one server's directories.
 #[derive(Clone, Copy)]
-pub struct DirAdvice<'a> {
+pub(crate) struct DirAdvice<'a> {
     /// The server's configuration.
     pub config: &'a Config,
     /// The paths of the current generation.
@@ -77,13 +77,13 @@ impl DirAdvice<'_> {
     }
 
     /// Returns the error with which a mismatch stops a server or a command.
-    pub fn refuse(self, mismatch: &DirMismatch) -> RunError {
+    pub(crate) fn refuse(self, mismatch: &DirMismatch) -> RunError {
         RunError::DataDirectory(self.on_mismatch(mismatch).into())
     }
 
     /// Returns the advice for an unreadable log. A member is advised to resync first, because a repair loses writes
     /// that it has acknowledged.
-    pub fn on_damage(self) -> String {
+    pub(crate) fn on_damage(self) -> String {
         let repair = self.repair_command();
         if damage::can_heal(&storage::OsDisk::new(), self.config, self.paths) {
             return format!(
@@ -285,7 +285,7 @@ impl DirAdvice<'_> {
     }
 
     /// Returns the command line that runs `ringkeeper` with `arguments` and this server's configuration.
-    pub fn command(self, arguments: &str) -> String {
+    pub(crate) fn command(self, arguments: &str) -> String {
         let local = &self.config.local;
         if let Some(file) = &local.file {
             return format!("ringkeeper {arguments} {}", quoted(file));

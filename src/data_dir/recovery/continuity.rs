@@ -24,7 +24,7 @@ use crate::snapshot::Lineage;
 
 /// What the log shows about the snapshot that it was replayed onto.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Junction {
+pub(crate) struct Junction {
     /// The fingerprint of the logged transaction with the snapshot's zxid, if recovery has read one.
     pub fingerprint: Option<u64>,
     /// Whether the first digest at or after the snapshot matches the tree. `None` if no digest was compared.
@@ -40,7 +40,7 @@ pub struct Junction {
     quoted(.snapshot),
     quoted(storage::held::aside_path(.snapshot))
 )]
-pub struct MixedFiles {
+pub(crate) struct MixedFiles {
     /// The snapshot's file.
     pub snapshot: PathBuf,
     /// The log's directory.
@@ -49,7 +49,7 @@ pub struct MixedFiles {
 
 impl MixedFiles {
     /// Describes the problem without advice.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         format!(
             "the log in {} does not continue the snapshot {}",
             self.log_dir.display(),
@@ -59,7 +59,7 @@ impl MixedFiles {
 }
 
 /// Returns whether the log continues the snapshot at `seq`. `first` is the header of the first segment that was read.
-pub fn continues(seq: u64, snapshot: Lineage, first: &Header, junction: Junction) -> bool {
+pub(crate) fn continues(seq: u64, snapshot: Lineage, first: &Header, junction: Junction) -> bool {
     let begins_at_snapshot = first.prev_seq == seq;
     if snapshot.fingerprint.is_some() && !begins_at_snapshot {
         return junction.fingerprint == snapshot.fingerprint;
@@ -74,7 +74,7 @@ pub fn continues(seq: u64, snapshot: Lineage, first: &Header, junction: Junction
 }
 
 /// Like [`continues`], but applies only the last two rows, which need no transaction. This decides for a damaged log.
-pub fn may_continue(seq: u64, snapshot: Lineage, first: &Header) -> bool {
+pub(crate) fn may_continue(seq: u64, snapshot: Lineage, first: &Header) -> bool {
     // A repair replaces a lost log with a new one, whose first segment has no predecessor.
     let was_created_at_snapshot = first.prev_seq == seq && first.prev_end == 0;
     let names_other_log = snapshot.log_salt.is_some_and(|salt| salt != first.segment_id.salt);

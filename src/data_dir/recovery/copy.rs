@@ -24,7 +24,7 @@ use crate::member_store::peek_members;
 use crate::snapshot::{config_in_tree, erase_config_in_tree};
 
 /// A member list in the data that has no address in common with the configuration.
-pub enum OtherMembers {
+pub(crate) enum OtherMembers {
     /// The committed list, as one line.
     Committed(String),
     /// The list with this version in the tree, which may only have been proposed. Data of 0.1.0 has no other list.
@@ -55,7 +55,7 @@ pub(crate) fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> 
 /// Returns whether a process on this host is known to hold the lock of `data_dir`.
 ///
 /// This reads the kernel's list of locks. Trying to take the lock could keep the other server from starting.
-pub fn is_in_use(data_dir: &Path) -> bool {
+pub(crate) fn is_in_use(data_dir: &Path) -> bool {
     let lock = DataPaths::within(data_dir, data_dir).base.join(LOCK_NAME);
     let (Ok(pid), Ok(metadata)) = (fs::read_to_string(&lock), lock.metadata()) else {
         return false;

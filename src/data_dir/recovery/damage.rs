@@ -14,7 +14,7 @@ use crate::member_store::peek_members;
 
 /// Describes the damaged or missing files that `error` reports, without the error's advice on repairing them. Returns
 /// `None` for errors that need an operator, such as wrong permissions or a newer format.
-pub fn describe(error: &RunError) -> Option<String> {
+pub(crate) fn describe(error: &RunError) -> Option<String> {
     let RunError::Recovery(cause) = error else { return None };
     if let Some(error) = cause.downcast_ref() {
         return describe_log(error);

@@ -39,7 +39,7 @@ use super::identity::{Identity, IdentityFile, LogId};
 use super::{copy, epochs};
 
 /// The result of checking the directories.
-pub struct DirCheck<D: Disk = OsDisk> {
+pub(crate) struct DirCheck<D: Disk = OsDisk> {
     /// The paths of the current generation.
     pub paths: DataPaths,
     /// The identity stored with the data.
@@ -52,7 +52,7 @@ pub struct DirCheck<D: Disk = OsDisk> {
 
 /// What is wrong with the directories.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum DirMismatch {
+pub(crate) enum DirMismatch {
     /// Both the data and the log exist, but not in the configured directories.
     Elsewhere { data_dir: PathBuf, log_dir: PathBuf },
     /// The configured log belongs to the data in `original`.
@@ -94,7 +94,7 @@ impl DirMismatch {
 
 /// A log that has lost transactions at its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ShortLog {
+pub(crate) struct ShortLog {
     /// The last transaction that the log has now.
     pub last: Zxid,
     /// The later transaction that the identity records as durable in it.
@@ -105,7 +105,11 @@ pub struct ShortLog {
 ///
 /// # Errors
 /// If they cannot be read.
-pub async fn check<D: Disk>(disk: &D, config: &Config, configured_paths: &DataPaths) -> Result<DirCheck<D>, RunError> {
+pub(crate) async fn check<D: Disk>(
+    disk: &D,
+    config: &Config,
+    configured_paths: &DataPaths,
+) -> Result<DirCheck<D>, RunError> {
     // A missing thread would otherwise be reported as a fault of the directory, which no restart is expected to fix.
     runtime::file::start_thread()
         .await
@@ -154,7 +158,7 @@ pub(crate) async fn shortened_log<D: Disk>(
 }
 
 /// Returns the last zxid in the log without opening it, or `None` if the log is missing or unreadable.
-pub async fn log_end(disk: &impl Disk, paths: &DataPaths) -> Option<Zxid> {
+pub(crate) async fn log_end(disk: &impl Disk, paths: &DataPaths) -> Option<Zxid> {
     let newest = newest_segment(disk, paths).await?;
     let last_seq = inspect::last_seq(disk, &paths.log(), newest.prev_seq).await.ok()?;
     Some(Zxid::from_u64(last_seq))

@@ -35,7 +35,7 @@ const NO_ENSEMBLE_ID: u64 = 0;
 
 /// The value stored in the register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EpochRecord {
+pub(crate) struct EpochRecord {
     /// The epochs that this member has promised.
     pub epochs: Epochs,
     /// The generation that holds the current state.
@@ -45,7 +45,7 @@ pub struct EpochRecord {
 /// Why the register's value cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum RecordError {
+pub(crate) enum RecordError {
     /// The format number is unknown to this version.
     #[error(
         "the epochs file has format {0}, but this version supports only {FORMAT_PLAIN} and {FORMAT}: use a newer \
@@ -65,7 +65,7 @@ impl EpochRecord {
     ///
     /// Both epochs are those of `last`, the end of its log. If it has data, the ensemble id is derived from `last` and
     /// the tree's `digest`, so that copies of the same data get the same id.
-    pub fn first(last: Zxid, digest: u64) -> EpochRecord {
+    pub(crate) fn first(last: Zxid, digest: u64) -> EpochRecord {
         let id = EnsembleId::new(digest ^ last.to_u64().rotate_left(32));
         let origin = if last == Zxid::ZERO {
             DataOrigin::Unknown
@@ -83,7 +83,7 @@ impl EpochRecord {
     }
 
     /// Encodes the record.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let origin = match self.epochs.origin {
             DataOrigin::Unknown => None,
             DataOrigin::Founder => Some((FOUNDER, NO_ENSEMBLE_ID)),
@@ -107,7 +107,7 @@ impl EpochRecord {
     ///
     /// # Errors
     /// If the bytes are not a record that this version supports.
-    pub fn decode(bytes: &[u8]) -> Result<EpochRecord, RecordError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<EpochRecord, RecordError> {
         let len = match bytes.first() {
             Some(&FORMAT_PLAIN) | None => PLAIN_LEN,
             Some(&FORMAT) => RECORD_LEN,
@@ -172,7 +172,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
 /// Why the epochs cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum ReadEpochsError {
+pub(crate) enum ReadEpochsError {
     /// The register cannot be opened.
     #[error(transparent)]
     Register(RegisterError),
@@ -187,7 +187,7 @@ pub enum ReadEpochsError {
 ///
 /// # Errors
 /// The saved epochs cannot be read.
-pub async fn open_register<D: Disk>(
+pub(crate) async fn open_register<D: Disk>(
     disk: &D,
     paths: &DataPaths,
 ) -> Result<Option<(Register<D>, Option<EpochRecord>)>, ReadEpochsError> {

@@ -24,7 +24,7 @@ const REPAIRED: u64 = u64::MAX;
 
 /// Identifies the log that belongs to the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogId {
+pub(crate) struct LogId {
     /// The generation that the log belongs to.
     pub generation: u64,
     /// The log's random salt.
@@ -33,7 +33,7 @@ pub struct LogId {
 
 /// The identity record.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The member that owns the data, or `None` for a standalone server.
     pub member: Option<Sid>,
     /// The log that belongs to the data. `None` while it may be absent: at the first start, and after an operator has
@@ -57,7 +57,7 @@ pub struct Identity {
 
 impl Identity {
     /// Reads the identity of another server, which may be running. Returns `None` if there is none that can be read.
-    pub fn peek<D: Disk>(disk: &D, path: &Path) -> Option<Identity> {
+    pub(crate) fn peek<D: Disk>(disk: &D, path: &Path) -> Option<Identity> {
         let Ok(Some(bytes)) = storage::register::peek(disk, path) else {
             return None;
         };
@@ -137,7 +137,7 @@ impl Identity {
 }
 
 /// An identity and the file that stores it.
-pub struct IdentityFile<D: Disk> {
+pub(crate) struct IdentityFile<D: Disk> {
     path: PathBuf,
     register: Option<Register<D>>,
     /// `None` if no identity has been saved yet.
@@ -149,7 +149,7 @@ impl<D: Disk> IdentityFile<D> {
     ///
     /// # Errors
     /// If the file exists but cannot be read.
-    pub async fn open(disk: &D, path: PathBuf) -> Result<IdentityFile<D>, RunError> {
+    pub(crate) async fn open(disk: &D, path: PathBuf) -> Result<IdentityFile<D>, RunError> {
         let is_missing = disk.map(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
         if is_missing {
             return Ok(IdentityFile {
@@ -178,7 +178,7 @@ impl<D: Disk> IdentityFile<D> {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
+    pub(crate) async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
         let encoded = identity.encode();
         let is_unchanged = self.identity.as_ref().is_some_and(|known| known.encode() == encoded);
         if is_unchanged {

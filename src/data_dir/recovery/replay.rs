@@ -24,7 +24,7 @@ use crate::snapshot::config_in_tree;
 
 /// What a replay found besides the tree.
 #[derive(Debug, Default)]
-pub struct Replayed {
+pub(crate) struct Replayed {
     /// The number of transactions whose digest differs from the tree's.
     pub mismatches: u64,
     /// The last member list that the log shows to be committed. The evidence is a later reconfiguration, or a
@@ -130,7 +130,7 @@ impl<'t> Applier<'t> {
 ///
 /// # Errors
 /// If the log cannot be read, or contains an entry that is not a valid transaction.
-pub fn replay<M: DiskMap + Send>(
+pub(crate) fn replay<M: DiskMap + Send>(
     reader: LogReader<M>,
     tree: &mut Tree,
     threads: LoadThreads,
@@ -163,7 +163,7 @@ fn spawn_error(source: io::Error) -> OpenError {
 /// Why an open log cannot be replayed into a tree.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum CatchUpError {
+pub(crate) enum CatchUpError {
     /// The log cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -177,7 +177,7 @@ pub enum CatchUpError {
 ///
 /// # Errors
 /// If the log cannot be read or decoded. The tree is then partly updated.
-pub async fn catch_up<D: Disk>(
+pub(crate) async fn catch_up<D: Disk>(
     log: &Log<D>,
     tree: &mut Tree,
     upto: Zxid,

@@ -33,7 +33,7 @@ pub(crate) fn warn_if_copied(disk: &impl Disk, paths: &DataPaths, last: Zxid) {
 
 /// Writes the stamp file, which contains its own creation time. A copy of the file has another creation time, and so
 /// no longer matches its contents.
-pub async fn write(disk: &impl Disk, paths: &DataPaths) {
+pub(crate) async fn write(disk: &impl Disk, paths: &DataPaths) {
     let path = paths.stamp();
 
     // Ignore a failure, because a server must also start on a full disk. Without a stamp, a later copy of this

@@ -22,7 +22,7 @@ use super::{damage, dir_check, epochs};
 
 /// Records that the log ends at `last`, if this standalone start is the first after a run as a member. Call this before
 /// the identity is updated.
-pub async fn record_start(disk: &impl Disk, paths: &DataPaths, known: &Identity, last: Zxid) {
+pub(crate) async fn record_start(disk: &impl Disk, paths: &DataPaths, known: &Identity, last: Zxid) {
     let leaves_ensemble = disk.exists(&paths.register()) && !has_left(paths, known);
     if !leaves_ensemble {
         return;

@@ -26,7 +26,7 @@ use user_file::durable;
 use super::data_paths::DataPaths;
 use super::identity::Identity;
 use record::LogPosition;
-pub use record::{Record, fuzz_zookeeper_files};
+pub(crate) use record::{Record, fuzz_zookeeper_files};
 
 const RECORD: &str = "zookeeper-files";
 const EXPORT_MARK: &str = "exported";
@@ -36,7 +36,7 @@ const GUARD_TEXT: &str = "Ringkeeper has newer data than ZooKeeper's files here,
     serving those.\nTo go back to ZooKeeper, start Ringkeeper with RINGKEEPER_MIGRATE=to-zookeeper, and stop it.\n";
 
 /// The directories that both programs use.
-pub struct ZooKeeperFiles {
+pub(crate) struct ZooKeeperFiles {
     /// The directory with ZooKeeper's snapshots and epochs.
     pub snapshot_dir: PathBuf,
     /// The directory with ZooKeeper's log.
@@ -47,7 +47,7 @@ pub struct ZooKeeperFiles {
 
 impl ZooKeeperFiles {
     /// Returns the files in the configured directories.
-    pub fn new(config: &Config) -> ZooKeeperFiles {
+    pub(crate) fn new(config: &Config) -> ZooKeeperFiles {
         ZooKeeperFiles {
             snapshot_dir: config.local.data_dir.join(VERSION_DIR),
             log_dir: config.local.data_log_dir.join(VERSION_DIR),
@@ -56,12 +56,12 @@ impl ZooKeeperFiles {
     }
 
     /// Returns the path of the record.
-    pub fn record(&self) -> PathBuf {
+    pub(crate) fn record(&self) -> PathBuf {
         self.base.join(RECORD)
     }
 
     /// Returns the path of the guard.
-    pub fn guard(&self) -> PathBuf {
+    pub(crate) fn guard(&self) -> PathBuf {
         self.log_dir.join(GUARD)
     }
 
@@ -114,7 +114,7 @@ impl ZooKeeperFiles {
     }
 
     /// Returns a record of the files as they are now. This reads the newest log file.
-    pub fn observe(&self) -> io::Result<Record> {
+    pub(crate) fn observe(&self) -> io::Result<Record> {
         // List first. A log file that is created in between then counts as a change.
         let listing = self.listing()?;
         let log_end = self.log_end()?.map(|(position, _)| position);
@@ -127,7 +127,7 @@ impl ZooKeeperFiles {
     }
 
     /// Reads the record, if there is one.
-    pub fn read_record(&self) -> io::Result<Option<Record>> {
+    pub(crate) fn read_record(&self) -> io::Result<Option<Record>> {
         let text = if_exists(fs::read_to_string(self.record()))?;
         Ok(text.as_deref().map(Record::parse))
     }
@@ -230,7 +230,7 @@ pub(crate) fn write_record(base: &Path, record: &Record) -> io::Result<()> {
 }
 
 /// Returns the zxid of our own oldest snapshot.
-pub fn oldest_snapshot(paths: &DataPaths) -> io::Result<Option<Zxid>> {
+pub(crate) fn oldest_snapshot(paths: &DataPaths) -> io::Result<Option<Zxid>> {
     let mut seqs = Vec::new();
     for entry in if_exists(fs::read_dir(paths.snapshots()))?.into_iter().flatten() {
         seqs.extend(snapshot::seq_of(&entry?.file_name().to_string_lossy()));

@@ -58,7 +58,7 @@ pub(super) struct GapAllowance {
 
 impl GapAllowance {
     /// Creates an allowance that lets gaps run ahead of the entries by `burst_bytes`.
-    pub fn new(burst_bytes: u64) -> GapAllowance {
+    pub(crate) fn new(burst_bytes: u64) -> GapAllowance {
         GapAllowance {
             burst_bytes,
             owed_bytes: Cell::new(0),
@@ -66,7 +66,7 @@ impl GapAllowance {
     }
 
     /// Returns whether another gap is allowed. Half of the burst is reserved for stragglers.
-    pub fn remains(&self, need: GapNeed) -> bool {
+    pub(crate) fn remains(&self, need: GapNeed) -> bool {
         let owed_max = match need {
             GapNeed::Overlap => self.burst_bytes / 2,
             GapNeed::Straggler => self.burst_bytes,
@@ -75,7 +75,7 @@ impl GapAllowance {
     }
 
     /// Records a batch. One that follows a gap also pays for its header, which a denser log would not have.
-    pub fn on_written(&self, entry_bytes: u64, gap_bytes: u64) {
+    pub(crate) fn on_written(&self, entry_bytes: u64, gap_bytes: u64) {
         let header_bytes = if gap_bytes > 0 { BATCH_HEADER_LEN as u64 } else { 0 };
         let owed = self.owed_bytes.get() + gap_bytes + header_bytes;
         let owed = owed.saturating_sub(entry_bytes * GAP_BYTES_PER_ENTRY_BYTE);

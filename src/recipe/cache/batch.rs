@@ -24,12 +24,12 @@ pub(super) enum ZnodeState {
 
 impl ZnodeState {
     /// Returns whether the ACL did not allow the read.
-    pub fn is_denied(&self) -> bool {
+    pub(crate) fn is_denied(&self) -> bool {
         matches!(self, ZnodeState::Denied)
     }
 
     /// Returns the znode, if it exists and could be read.
-    pub fn into_znode(self) -> Option<Znode> {
+    pub(crate) fn into_znode(self) -> Option<Znode> {
         if let ZnodeState::Present(znode) = self {
             Some(znode)
         } else {

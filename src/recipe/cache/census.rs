@@ -53,7 +53,7 @@ enum FullRead {
 
 impl Count {
     /// Asks the server for the number of znodes at and below `root`, down to `depth`.
-    pub async fn read(client: &Client, root: &str, depth: Depth) -> Result<Count, ClientError> {
+    pub(crate) async fn read(client: &Client, root: &str, depth: Depth) -> Result<Count, ClientError> {
         let request = match depth {
             Depth::One => Request::Exists(ExistsRequest {
                 path: root.into(),
@@ -79,12 +79,12 @@ impl Count {
 
 impl Census {
     /// Records that the whole subtree was read, so that the next count sets the expected surplus.
-    pub fn on_full_read(&mut self) {
+    pub(crate) fn on_full_read(&mut self) {
         self.unchecked_read = Some(FullRead::Current);
     }
 
     /// Records that only the znodes with events were read.
-    pub fn on_partial_read(&mut self) {
+    pub(crate) fn on_partial_read(&mut self) {
         if let Some(read) = &mut self.unchecked_read {
             *read = FullRead::Amended;
         }
@@ -95,7 +95,7 @@ impl Census {
     /// states.
     ///
     /// The first count after a full read also sets the surplus that later counts must have.
-    pub fn reconcile(&mut self, count: Count, contents: &PendingContents<'_>) -> bool {
+    pub(crate) fn reconcile(&mut self, count: Count, contents: &PendingContents<'_>) -> bool {
         let surplus = match count {
             Count::Znodes(count) => count - contents.count(),
             Count::RootDenied => return contents.is_denied(SUBTREE_ROOT),
@@ -122,7 +122,7 @@ impl Census {
 
 impl PendingContents<'_> {
     /// Returns whether the znode at `path` exists but may not be read.
-    pub fn is_denied(&self, path: &str) -> bool {
+    pub(crate) fn is_denied(&self, path: &str) -> bool {
         match self.batch.znodes.get(path) {
             Some(state) => state.is_denied(),
             None => self.retained().is_some_and(|snapshot| snapshot.denied.contains(path)),
@@ -130,7 +130,7 @@ impl PendingContents<'_> {
     }
 
     /// Returns whether an ancestor of `path`, up to the root, may not be read.
-    pub fn is_below_denied(&self, path: &str) -> bool {
+    pub(crate) fn is_below_denied(&self, path: &str) -> bool {
         if path.is_empty() {
             return false;
         }

@@ -81,7 +81,7 @@ impl Watch {
 
 impl<'a> Reader<'a> {
     /// Sets the watch on the subtree at `root`. The first call of [`read_changes`](Reader::read_changes) reads it.
-    pub async fn start(client: &'a Client, root: &'a str, depth: Depth) -> Result<Reader<'a>, ClientError> {
+    pub(crate) async fn start(client: &'a Client, root: &'a str, depth: Depth) -> Result<Reader<'a>, ClientError> {
         let watch = match client.watch(root, WatchScope::Subtree).await {
             Err(error) if lacks_persistent_watches(&error) => Watch::one_time(client, root).await?,
             watcher => Watch::Persistent(watcher?),
@@ -102,7 +102,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the changes to `published` that were reported before the call, if there are any. The first batch is the
     /// whole subtree.
-    pub async fn read_changes(&mut self, published: &Snapshot) -> Result<Option<Batch>, ClientError> {
+    pub(crate) async fn read_changes(&mut self, published: &Snapshot) -> Result<Option<Batch>, ClientError> {
         self.client.connected().await?;
         let needs_count = take(&mut self.needs_count);
         let mut batch = Batch::default();
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Tries the denied znodes again. If one has become readable or is gone, the next batch is the whole subtree.
-    pub async fn retry_denied(&mut self, published: &Snapshot) -> Result<(), ClientError> {
+    pub(crate) async fn retry_denied(&mut self, published: &Snapshot) -> Result<(), ClientError> {
         let states = self.read_znodes(published.denied.iter().cloned().collect()).await?;
         if states.iter().any(|(_, state)| !state.is_denied()) {
             self.needs_full_read = true;
@@ -153,7 +153,7 @@ impl<'a> Reader<'a> {
     /// Makes the next call of [`read_changes`](Reader::read_changes) count the znodes, even if no event has arrived.
     /// With one-time watches, that call reads the whole subtree instead. A server removes a one-time watch even if an
     /// ACL makes it withhold the event, so the watches have to be set again.
-    pub fn request_count(&mut self) {
+    pub(crate) fn request_count(&mut self) {
         self.needs_count = true;
         if self.uses_one_time_watches() {
             self.needs_full_read = true;
@@ -161,7 +161,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns whether a periodic check may count the znodes.
-    pub fn is_count_due(&self) -> bool {
+    pub(crate) fn is_count_due(&self) -> bool {
         let interval_ms = self.round_min_ms.unwrap_or(0).saturating_mul(COUNT_INTERVAL_FACTOR);
         self.client.now() >= self.counted_at.plus(interval_ms)
     }

@@ -41,7 +41,7 @@ impl Cleanup {
     }
 
     /// Returns a cleanup that deletes `path` in the current or a later session. No other client may use that name.
-    pub fn remove_in_any_session(client: &Client, path: &str) -> Cleanup {
+    pub(crate) fn remove_in_any_session(client: &Client, path: &str) -> Cleanup {
         let background = client.for_background();
         let path = path.to_owned();
         // If the delete fails, the znode stays until the server expires its session.
@@ -49,7 +49,7 @@ impl Cleanup {
     }
 
     /// Drops the cleanup without running it.
-    pub fn disarm(mut self) {
+    pub(crate) fn disarm(mut self) {
         self.task = None;
     }
 }

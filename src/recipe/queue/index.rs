@@ -36,7 +36,7 @@ enum Updates {
 
 impl EntryIndex {
     /// Creates an empty index of the entries below `path`. The first call of [`next`](EntryIndex::next) lists them.
-    pub fn new(client: &Client, path: String) -> EntryIndex {
+    pub(crate) fn new(client: &Client, path: String) -> EntryIndex {
         EntryIndex {
             client: client.clone(),
             path,
@@ -47,7 +47,7 @@ impl EntryIndex {
     }
 
     /// Returns the entry that follows `previous`, or the first entry.
-    pub async fn next(&mut self, previous: Option<&Entry>) -> Result<Option<Entry>, ClientError> {
+    pub(crate) async fn next(&mut self, previous: Option<&Entry>) -> Result<Option<Entry>, ClientError> {
         match self.apply_events().await {
             Err(error) if lacks_persistent_watches(&error) => {
                 self.updates = Updates::Listings;
@@ -69,7 +69,7 @@ impl EntryIndex {
     }
 
     /// Forgets an entry that does not exist.
-    pub fn remove(&mut self, entry: &Entry) {
+    pub(crate) fn remove(&mut self, entry: &Entry) {
         self.entries.remove(entry);
     }
 

@@ -19,7 +19,7 @@ pub(super) struct SeenMessage {
 
 impl SeenMessage {
     /// Identifies the message at `offset` by the `stat` of its znode.
-    pub fn new(offset: i64, stat: &Stat) -> SeenMessage {
+    pub(crate) fn new(offset: i64, stat: &Stat) -> SeenMessage {
         SeenMessage {
             offset,
             czxid: stat.czxid,
@@ -28,7 +28,7 @@ impl SeenMessage {
     }
 
     /// Returns whether `stat` belongs to the same message.
-    pub fn matches(self, stat: &Stat) -> bool {
+    pub(crate) fn matches(self, stat: &Stat) -> bool {
         stat.czxid == self.czxid && stat.ctime == self.ctime
     }
 }
@@ -43,18 +43,18 @@ pub(super) struct Bookmark {
 impl Bookmark {
     /// Returns the message before `offset`, if a read of that offset continues the last read. Any other read is a new
     /// start.
-    pub fn before(&self, offset: i64) -> Option<SeenMessage> {
+    pub(crate) fn before(&self, offset: i64) -> Option<SeenMessage> {
         let (next, seen) = (*self.lock())?;
         (next == offset).then_some(seen)
     }
 
     /// Records that `seen` is the last message before the offset `next`.
-    pub fn set(&self, next: i64, seen: SeenMessage) {
+    pub(crate) fn set(&self, next: i64, seen: SeenMessage) {
         *self.lock() = Some((next, seen));
     }
 
     /// Makes the next read a new start, whatever its offset.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         *self.lock() = None;
     }
 

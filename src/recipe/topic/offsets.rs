@@ -39,7 +39,7 @@ pub(super) fn message_path(parent: &str, offset: i64) -> String {
 
 impl Offsets {
     /// Reads the offsets of the messages below `parent`, a child of `topic` that is created if it does not exist.
-    pub async fn read(client: &Client, topic: &str, parent: &str) -> Result<Offsets, ClientError> {
+    pub(crate) async fn read(client: &Client, topic: &str, parent: &str) -> Result<Offsets, ClientError> {
         let mut counter = 0;
         for _ in 0..ATTEMPTS_MAX {
             let stat = client.exists(parent, NO_WATCH).await?;
@@ -80,17 +80,17 @@ impl Offsets {
     }
 
     /// Returns the lowest offset from `offset` on that has a message.
-    pub fn first_from(&self, offset: i64) -> Option<i64> {
+    pub(crate) fn first_from(&self, offset: i64) -> Option<i64> {
         self.runs.iter().find_map(|run| (run.start.max(offset)..run.end).next())
     }
 
     /// Returns the number of messages.
-    pub fn count(&self) -> i64 {
+    pub(crate) fn count(&self) -> i64 {
         self.runs.iter().map(|run| run.end - run.start).sum()
     }
 
     /// Returns the offsets in ascending order.
-    pub fn ascending(self) -> impl Iterator<Item = i64> {
+    pub(crate) fn ascending(self) -> impl Iterator<Item = i64> {
         self.runs.into_iter().flatten()
     }
 }

@@ -49,7 +49,7 @@ pub(super) enum AgeChange {
 
 impl RetentionChange {
     /// Returns the change that sets each limit of `retention` that is not the default.
-    pub fn from_default_to(retention: Retention) -> RetentionChange {
+    pub(crate) fn from_default_to(retention: Retention) -> RetentionChange {
         RetentionChange {
             count: Some(retention.count).filter(|count| *count != RETAINED_DEFAULT),
             age: match retention.age_ms {
@@ -62,7 +62,12 @@ impl RetentionChange {
     /// Applies the change to the policy of `topic`, which has `message_count` messages, and returns the result.
     ///
     /// A topic that has messages but no policy was filled under an unknown one, so it may retain all of them.
-    pub async fn store(self, client: &Client, topic: &str, message_count: i64) -> Result<Retention, ClientError> {
+    pub(crate) async fn store(
+        self,
+        client: &Client,
+        topic: &str,
+        message_count: i64,
+    ) -> Result<Retention, ClientError> {
         let path = child(topic, "retention");
         let mut attempts = Attempts::default();
         loop {

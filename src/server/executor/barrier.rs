@@ -18,7 +18,7 @@ use super::turn::Roles;
 use crate::log::backup_source::POLL_INTERVAL;
 
 /// Serves requests on the replica's executor until it stops.
-pub async fn serve(roles: Rc<Roles>, channel: RequestChannel<(), Zxid>) {
+pub(crate) async fn serve(roles: Rc<Roles>, channel: RequestChannel<(), Zxid>) {
     loop {
         let request = channel.next().await;
         runtime::spawn(serve_request(Rc::clone(&roles), request.reply)).detach();

@@ -181,7 +181,7 @@ pub(super) async fn serve_shed_orders(roles: Rc<Roles>, orders: RequestChannel<S
 
 /// Handles one node query. Its listing runs to the end even if the caller has given up, unless the tree is replaced,
 /// which discards the listing.
-pub async fn browse(roles: Rc<Roles>, query: NodeQuery, reply: oneshot::Sender<Result<NodeView, Code>>) {
+pub(crate) async fn browse(roles: Rc<Roles>, query: NodeQuery, reply: oneshot::Sender<Result<NodeView, Code>>) {
     let replacements = roles.frontend().tree_replacements();
     let begun = roles.serve(Now::read(), |frontend| Browsing::begin(&query, frontend.context()));
     let mut browsing = match begun {

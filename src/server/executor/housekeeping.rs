@@ -73,7 +73,7 @@ enum SnapshotAttempt {
 }
 
 /// The shared state of the background tasks.
-pub struct Housekeeping<H> {
+pub(crate) struct Housekeeping<H> {
     /// The current configuration.
     config: RefCell<Arc<Config>>,
     /// Gives access to the replica, which closes sessions and deletes nodes through transactions.
@@ -98,7 +98,7 @@ pub struct Housekeeping<H> {
 
 impl<H: Host> Housekeeping<H> {
     /// Spawns the background tasks for the replica in `roles`. They end with the executor.
-    pub fn start(roles: &Rc<Roles>, context: &ExecutorContext, recovered_records: u64) {
+    pub(crate) fn start(roles: &Rc<Roles>, context: &ExecutorContext, recovered_records: u64) {
         let replica = roles.replica();
         let housekeeping = Rc::new(Self {
             config: RefCell::new(Arc::new(context.config.clone())),

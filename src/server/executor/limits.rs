@@ -25,7 +25,7 @@ const MARKER_TEXT: &str =
     "This data has been under ringkeeper.dataMemoryMb=auto, so that limit is enforced at any size.\n";
 
 /// The task that recomputes the limits every second and after a reload.
-pub struct LimitTracker<H> {
+pub(crate) struct LimitTracker<H> {
     context: ExecutorContext,
     /// The latest settings.
     config: Arc<Config>,
@@ -63,7 +63,7 @@ pub(crate) fn publish_first<H: Host>(context: &ExecutorContext) {
 
 impl<H: Host> LimitTracker<H> {
     /// Spawns the task. Call it before the first write is ordered.
-    pub fn start(context: &ExecutorContext) {
+    pub(crate) fn start(context: &ExecutorContext) {
         let paths = DataPaths::new(&context.config);
         let has_marker = H::disk().exists(&paths.within_data_limit());
         if has_marker {

@@ -24,7 +24,7 @@ use crate::replica::member::MemberParts;
 const READ_ONLY_AFTER_MIN_MS: i64 = 2000;
 
 /// Builds the [`MemberParts`] from the configuration and the recovered state.
-pub fn parts<H: Host>(
+pub(crate) fn parts<H: Host>(
     context: &ExecutorContext,
     membership: &Membership,
     paths: &DataPaths,

@@ -69,7 +69,7 @@ enum Step {
 }
 
 /// The task that frees disk space, and approves the log's new segments.
-pub struct SpaceKeeper<H> {
+pub(crate) struct SpaceKeeper<H> {
     /// The configuration with which the server started. Purging follows the latest one in `reloads` instead, if there
     /// has been a reload.
     config: Arc<Config>,
@@ -92,7 +92,7 @@ pub struct SpaceKeeper<H> {
 
 impl<H: Host> SpaceKeeper<H> {
     /// Spawns the task, which ends with the replica's executor.
-    pub fn start(replica: &Replica, context: &ExecutorContext, has_written: Rc<Cell<bool>>) {
+    pub(crate) fn start(replica: &Replica, context: &ExecutorContext, has_written: Rc<Cell<bool>>) {
         let keeper = SpaceKeeper::<H> {
             config: Arc::new(context.config.clone()),
             reloads: context.reloads.clone(),

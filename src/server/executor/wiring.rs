@@ -24,7 +24,7 @@ use crate::mailbox::{Inlet, MailboxEnds, Outlet, Weigh};
 
 /// One executor's unconnected mailbox ends, and the channel on which it receives its tree.
 #[derive(Default)]
-pub struct Wiring {
+pub(crate) struct Wiring {
     /// The index of the frontend on this executor.
     frontend: Option<u16>,
     /// One per frontend.
@@ -46,7 +46,7 @@ pub struct Wiring {
 }
 
 /// The result of recovery, sent to every executor that needs a tree.
-pub struct RecoveredData {
+pub(crate) struct RecoveredData {
     /// The recovered tree. The replica takes it, and the other executors clone it.
     pub tree: Arc<Tree>,
     /// What the replica needs if the server is a member of an ensemble.
@@ -61,7 +61,7 @@ pub struct RecoveredData {
 
 /// The recovered state with which a member joins its ensemble.
 #[derive(Clone)]
-pub struct RecoveredMember {
+pub(crate) struct RecoveredMember {
     /// The epochs recovered from disk.
     pub epochs: Epochs,
     /// The newest member list that the data shows to be committed, unless an edit has replaced it.
@@ -73,7 +73,7 @@ pub struct RecoveredMember {
 }
 
 /// The connected mailboxes of one executor, by role. `None` for roles on other executors.
-pub struct Wired {
+pub(crate) struct Wired {
     /// The frontend.
     pub frontend: Option<FrontendEnds>,
     /// The replica.
@@ -89,7 +89,7 @@ pub struct Wired {
 }
 
 /// The mailboxes of a frontend.
-pub struct FrontendEnds {
+pub(crate) struct FrontendEnds {
     /// The frontend's index.
     pub number: u16,
     /// To the replica.
@@ -103,7 +103,7 @@ pub struct FrontendEnds {
 }
 
 /// The mailboxes of the replica.
-pub struct ReplicaEnds {
+pub(crate) struct ReplicaEnds {
     /// To the frontends, in index order.
     pub to_frontends: Vec<Outlet<ToFrontend>>,
     /// To the log.
@@ -125,7 +125,7 @@ pub struct ReplicaInlets {
 }
 
 /// The mailboxes of the log.
-pub struct LogEnds {
+pub(crate) struct LogEnds {
     /// Commands from the replica.
     pub from_replica: Inlet<ToLog>,
     /// Results for the replica.
@@ -150,7 +150,7 @@ pub(crate) fn wire_heartbeat(plan: &Plan, wirings: &mut [Wiring]) -> Option<Wiri
 }
 
 /// Returns the wiring for each executor of the plan.
-pub fn wire(plan: &Plan) -> Vec<Wiring> {
+pub(crate) fn wire(plan: &Plan) -> Vec<Wiring> {
     let holder = |role| plan.holders(role).next().expect("the plan holds every role");
     let replica = holder(Role::Replica);
     let log = holder(Role::Log);
@@ -224,7 +224,7 @@ async fn connect<T: Send + Weigh>(mailboxes: Vec<MailboxEnds<T>>, mailbox_room: 
 impl Wiring {
     /// Connects all mailboxes. Must be called on the executor's thread. `mailbox_room` is notified when a full mailbox
     /// has room again; the link has its own.
-    pub async fn connect(self, mailbox_room: &Rc<Notify>) -> Wired {
+    pub(crate) async fn connect(self, mailbox_room: &Rc<Notify>) -> Wired {
         let link_room = Rc::new(Notify::default());
         let mut requests = connect(self.to_replica, mailbox_room).await;
         let mut replies = connect(self.to_frontends, mailbox_room).await;

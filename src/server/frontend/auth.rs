@@ -65,7 +65,7 @@ impl Default for Authenticator {
 
 impl Authenticator {
     /// Handles an auth packet (opcode 100).
-    pub fn on_auth(
+    pub(crate) fn on_auth(
         &mut self,
         client: &mut Responder<'_>,
         request: RequestContext,
@@ -198,7 +198,7 @@ impl Authenticator {
     }
 
     /// Logs an authentication failure, unless the same one was logged recently.
-    pub fn log_failure(&mut self, peer: SocketAddr, what: &str, reason: &str) {
+    pub(crate) fn log_failure(&mut self, peer: SocketAddr, what: &str, reason: &str) {
         let address = peer.ip().to_string();
         if self.failures.on_failed(&address, reason, clock::monotonic()) {
             tracing::warn!(%peer, "{what}: {reason}");

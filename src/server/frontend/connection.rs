@@ -29,9 +29,9 @@ pub(crate) mod unbuilt;
 mod withheld;
 pub(crate) mod wrong_protocol;
 
-pub use restoration::PendingRewatch;
-pub use route::ProxySender;
-pub use stats::ConnStats;
+pub(crate) use restoration::PendingRewatch;
+pub(crate) use route::ProxySender;
+pub(crate) use stats::ConnStats;
 
 use std::cell::RefMut;
 use std::net::SocketAddr;
@@ -68,7 +68,7 @@ use unbuilt::{ReplyWait, UnbuiltReplies};
 
 /// The lifecycle phase of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// Waiting for a four-letter command or a ConnectRequest.
     Handshake,
     /// The session is being established. Nothing is read until then.
@@ -114,7 +114,7 @@ pub(crate) struct Conn {
 // The lifecycle.
 impl Conn {
     /// Creates the state of a connection that was accepted at the wall-clock time `established`.
-    pub fn new(id: ConnId, link: Rc<dyn ClientLink>, pipeline: Pipeline, established: Millis) -> Conn {
+    pub(crate) fn new(id: ConnId, link: Rc<dyn ClientLink>, pipeline: Pipeline, established: Millis) -> Conn {
         let credentials = Credentials::of_address(link.peer_addr().ip());
         Conn {
             id,
@@ -141,12 +141,12 @@ impl Conn {
     }
 
     /// Returns the connection's id on this frontend.
-    pub fn id(&self) -> ConnId {
+    pub(crate) fn id(&self) -> ConnId {
         self.id
     }
 
     /// Returns how far the connection is in its lifecycle.
-    pub fn phase(&self) -> Phase {
+    pub(crate) fn phase(&self) -> Phase {
         self.phase
     }
 
@@ -157,12 +157,12 @@ impl Conn {
     }
 
     /// Sets the password for the response to the handshake. `None` stands for the computed one.
-    pub fn set_password(&mut self, password: Option<Password>) {
+    pub(crate) fn set_password(&mut self, password: Option<Password>) {
         self.session.set_password(password);
     }
 
     /// Returns the password of the granted session.
-    pub fn password(&self) -> Password {
+    pub(crate) fn password(&self) -> Password {
         self.session.password()
     }
 
@@ -181,7 +181,7 @@ impl Conn {
     }
 
     /// Makes the reader send the remaining replies and close the connection.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.phase = Phase::Finished;
         self.reader.notify();
     }
@@ -192,7 +192,7 @@ impl Conn {
     }
 
     /// Closes the connection without a reply.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.phase = Phase::Closing;
         self.link.close();
         self.reader.notify();
@@ -202,17 +202,17 @@ impl Conn {
 // The socket and its reader.
 impl Conn {
     /// Returns the sending side of the socket.
-    pub fn link(&self) -> &dyn ClientLink {
+    pub(crate) fn link(&self) -> &dyn ClientLink {
         &*self.link
     }
 
     /// Returns the client's address.
-    pub fn peer(&self) -> SocketAddr {
+    pub(crate) fn peer(&self) -> SocketAddr {
         self.link.peer_addr()
     }
 
     /// Returns the notification that the reader waits for while it is paused.
-    pub fn reader(&self) -> &Rc<Notify> {
+    pub(crate) fn reader(&self) -> &Rc<Notify> {
         &self.reader
     }
 
@@ -248,7 +248,7 @@ impl Conn {
     }
 
     /// Returns how the client has read its last large reply.
-    pub fn pace(&self) -> Pace {
+    pub(crate) fn pace(&self) -> Pace {
         self.pace.pace()
     }
 
@@ -269,7 +269,7 @@ impl Conn {
 impl Conn {
     /// Returns the buffer for the next reply or notification: the outbox, unless an earlier reply is unbuilt.
     #[inline]
-    pub fn output(&self) -> RefMut<'_, ReplyBuffer> {
+    pub(crate) fn output(&self) -> RefMut<'_, ReplyBuffer> {
         match &self.unbuilt {
             None => self.link.outbox(),
             Some(unbuilt) => unbuilt.held(),
@@ -365,28 +365,28 @@ impl Conn {
 // The session and its client.
 impl Conn {
     /// Returns the connection's session, which is `NONE` until the replica grants one.
-    pub fn session(&self) -> SessionId {
+    pub(crate) fn session(&self) -> SessionId {
         self.session.id()
     }
 
     /// Returns the negotiated session timeout, which is 0 before the handshake.
-    pub fn timeout_ms(&self) -> i32 {
+    pub(crate) fn timeout_ms(&self) -> i32 {
         self.session.timeout_ms()
     }
 
     /// Returns [`timeout_ms`](Conn::timeout_ms) as a duration.
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms().unsigned_abs().into())
     }
 
     /// Returns whether the client's handshake had the readOnly field, so that it expects one in the response.
-    pub fn knows_read_only(&self) -> bool {
+    pub(crate) fn knows_read_only(&self) -> bool {
         self.session.knows_read_only()
     }
 
     /// Reports to the replica that the session is alive, unless that was done very recently.
     #[inline]
-    pub fn touch(&mut self, context: &Context, now: Now) {
+    pub(crate) fn touch(&mut self, context: &Context, now: Now) {
         if self.session.take_touch(now.monotonic, context.settings.tick_time_ms) {
             context.to_replica.post(ToReplica::Touch(self.session.id()));
         }
@@ -400,7 +400,7 @@ impl Conn {
     }
 
     /// Returns the proxy and the load balancer that forward the connection, if any do.
-    pub fn route(&self) -> &Route {
+    pub(crate) fn route(&self) -> &Route {
         &self.route
     }
 
@@ -419,7 +419,7 @@ impl Conn {
     }
 
     /// Returns the client's current identities. A request that has to wait keeps a clone of them.
-    pub fn identities(&self) -> &Arc<[Identity]> {
+    pub(crate) fn identities(&self) -> &Arc<[Identity]> {
         self.credentials.identities()
     }
 
@@ -433,7 +433,7 @@ impl Conn {
     }
 
     /// Returns the state of the client's authentication.
-    pub fn credentials(&self) -> &Credentials {
+    pub(crate) fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
@@ -444,7 +444,7 @@ impl Conn {
 
     /// Returns the connection's extensions. It has none while they are undecided.
     #[inline]
-    pub fn extensions(&self) -> Extensions {
+    pub(crate) fn extensions(&self) -> Extensions {
         self.extensions.unwrap_or_default()
     }
 
@@ -459,12 +459,12 @@ impl Conn {
     }
 
     /// Makes rebalancing spare this connection: its client is ClickHouse, or has come back after it was disconnected.
-    pub fn pin(&mut self) {
+    pub(crate) fn pin(&mut self) {
         self.is_pinned = true;
     }
 
     /// Returns whether rebalancing spares this connection.
-    pub fn is_pinned(&self) -> bool {
+    pub(crate) fn is_pinned(&self) -> bool {
         self.is_pinned
     }
 }
@@ -472,7 +472,7 @@ impl Conn {
 // The work in progress.
 impl Conn {
     /// Returns the requests that are not answered yet.
-    pub fn pipeline(&self) -> &Pipeline {
+    pub(crate) fn pipeline(&self) -> &Pipeline {
         &self.pipeline
     }
 
@@ -494,7 +494,7 @@ impl Conn {
     }
 
     /// Returns the state of restoring the client's watches.
-    pub fn restoration(&self) -> &Restoration {
+    pub(crate) fn restoration(&self) -> &Restoration {
         &self.restoration
     }
 
@@ -504,7 +504,7 @@ impl Conn {
     }
 
     /// Returns the notifications that are not sent yet.
-    pub fn notifications(&self) -> &Notifications {
+    pub(crate) fn notifications(&self) -> &Notifications {
         &self.notifications
     }
 
@@ -514,17 +514,17 @@ impl Conn {
     }
 
     /// Returns whether and since when backpressure has paused the connection.
-    pub fn pause(&self) -> &Pause {
+    pub(crate) fn pause(&self) -> &Pause {
         &self.pause
     }
 
     /// Returns the connection's part of the memory budget.
-    pub fn memory(&self) -> &MemoryUse {
+    pub(crate) fn memory(&self) -> &MemoryUse {
         &self.memory
     }
 
     /// Returns the statistics that `cons` reports.
-    pub fn stats(&self) -> &ConnStats {
+    pub(crate) fn stats(&self) -> &ConnStats {
         &self.stats
     }
 

@@ -17,7 +17,7 @@ use crate::mailbox::Outlet;
 use crate::mailbox::messages::{ClientConn, ConnId, ToReplica};
 
 /// A frontend's settings, its tree, and the server's mode.
-pub struct Context {
+pub(crate) struct Context {
     /// This frontend's number, from 0.
     pub index: u16,
     /// The number of frontends. Server-wide limits such as `globalOutstandingLimit` are divided among them.
@@ -48,7 +48,7 @@ pub struct Context {
 
 /// Wakes the executor's tasks when a frontend has work for them.
 #[derive(Default)]
-pub struct Wakeups {
+pub(crate) struct Wakeups {
     /// A reply that has waited can continue.
     pub long_reply: Notify,
     /// The connections whose outbox has become empty, for the task that `long_reply` wakes.
@@ -63,7 +63,7 @@ pub struct Wakeups {
 
 impl Wakeups {
     /// Reports that a connection's outbox has become empty.
-    pub fn on_drained(&self, id: ConnId) {
+    pub(crate) fn on_drained(&self, id: ConnId) {
         self.drained.borrow_mut().push(id);
         self.long_reply.notify();
     }
@@ -71,7 +71,7 @@ impl Wakeups {
 
 impl Context {
     /// Creates the context of frontend `index` of `count`. A member of an ensemble serves no clients at first.
-    pub fn new(
+    pub(crate) fn new(
         (index, count): (u16, usize),
         settings: Rc<FrontendSettings>,
         tree: Rc<RefCell<Tree>>,
@@ -112,12 +112,12 @@ impl Context {
 
     /// Returns the last applied zxid, as a reply carries it.
     #[inline]
-    pub fn zxid(&self) -> i64 {
+    pub(crate) fn zxid(&self) -> i64 {
         self.tree.borrow().last_zxid().to_wire()
     }
 
     /// Returns the name under which the replica knows one of this frontend's connections.
-    pub fn origin(&self, conn: ConnId) -> ClientConn {
+    pub(crate) fn origin(&self, conn: ConnId) -> ClientConn {
         ClientConn {
             frontend: self.index,
             conn,

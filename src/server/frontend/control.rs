@@ -35,7 +35,7 @@ const LIST_LEN_MAX: usize = 64 << 10;
 const MS_PER_SECOND: i64 = 1000;
 
 /// Passes a control request to the replica, or rejects it.
-pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: RequestContext, body: &[u8]) {
+pub(crate) fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: RequestContext, body: &[u8]) {
     let Ok(record) = decode(body) else {
         client.refuse_in_order(request, Code::MarshallingError);
         return;
@@ -156,7 +156,7 @@ fn audit_control(
 
 /// What the reply to a status request needs from the tree.
 #[derive(Clone, Copy)]
-pub struct StatusScope {
+pub(crate) struct StatusScope {
     /// The session whose connection is listed, or `NONE` for all.
     listed_session: SessionId,
     /// Whether that session exists.
@@ -167,7 +167,7 @@ pub struct StatusScope {
 
 impl StatusScope {
     /// Reads the scope of the status request in `envelope` from the current tree.
-    pub fn new(context: &Context, envelope: &ControlEnvelope) -> StatusScope {
+    pub(crate) fn new(context: &Context, envelope: &ControlEnvelope) -> StatusScope {
         let mut listed_session = SessionId::NONE;
         let mut shows_ids = false;
         if let ControlMessage::Request { request, caller } = &envelope.message
@@ -192,14 +192,14 @@ impl StatusScope {
 }
 
 /// Returns the reply to a status request whose query was refused or has timed out.
-pub fn overloaded() -> ControlReply {
+pub(crate) fn overloaded() -> ControlReply {
     ControlReply::Refused {
         reason: "the member is overloaded; try again".to_owned(),
     }
 }
 
 /// Returns the reply to a status request. It sorts all connections, so an executor must not call it.
-pub fn status(
+pub(crate) fn status(
     envelope: &ControlEnvelope,
     scope: StatusScope,
     report: &StatusReport,

@@ -16,7 +16,7 @@ const DIGESTS_MAX: usize = 1024;
 
 /// One frontend's digests.
 #[derive(Default)]
-pub struct Digests {
+pub(crate) struct Digests {
     recent: VecDeque<(Zxid, u64)>,
     /// The difference between the current tree's digest and the leader's, as last reported to the replica. 0 means that
     /// no difference is reported.
@@ -28,13 +28,13 @@ pub struct Digests {
 
 impl Digests {
     /// Returns the digest after each transaction whose zxid is a multiple of 128, oldest first.
-    pub fn recent(&self) -> &VecDeque<(Zxid, u64)> {
+    pub(crate) fn recent(&self) -> &VecDeque<(Zxid, u64)> {
         &self.recent
     }
 
     /// Reports a digest that does not match the transaction `zxid`, and stores every 128th digest.
     #[inline]
-    pub fn on_applied(&mut self, zxid: Zxid, effects: &Effects, context: &Context, metrics: &mut Metrics) {
+    pub(crate) fn on_applied(&mut self, zxid: Zxid, effects: &Effects, context: &Context, metrics: &mut Metrics) {
         // A mismatch is ignored while the member has no clients, because it may be catching up. It may then apply
         // transactions that a Java leader's snapshot already partly contains, and their digests do not match.
         if let Some(mismatch) = effects.digest_mismatch()
@@ -63,7 +63,7 @@ impl Digests {
     }
 
     /// Forgets the digests of the old tree, and publishes the difference of the new one.
-    pub fn on_tree_replaced(&mut self, context: &Context) {
+    pub(crate) fn on_tree_replaced(&mut self, context: &Context) {
         self.recent.clear();
         self.tree_replacements += 1;
         // The replica has forgotten the old tree's difference.
@@ -74,7 +74,7 @@ impl Digests {
     /// Reports to the replica by how much this frontend's digest differs from the leader's, if that has changed.
     ///
     /// A member that has closed its client connections reports no difference, because it may be catching up.
-    pub fn publish(&mut self, context: &Context) {
+    pub(crate) fn publish(&mut self, context: &Context) {
         let difference = if has_clients(context) {
             context.tree.borrow().digest_check().difference
         } else {

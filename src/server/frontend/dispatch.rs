@@ -47,10 +47,10 @@ const FIRST_FRAME_MAX: usize = 1024;
 const MULTI_HEADER_LEN: usize = 9;
 
 /// Length of a request's header.
-pub const HEADER_LEN: usize = 8;
+pub(crate) const HEADER_LEN: usize = 8;
 
 /// The state that a frontend needs to admit requests.
-pub struct Intake {
+pub(crate) struct Intake {
     pub backpressure: Backpressure,
     pub auth: Authenticator,
     pub status_queries: StatusQueries,
@@ -65,7 +65,7 @@ pub struct Intake {
 
 impl Intake {
     /// Creates the state of a frontend that has not received anything yet.
-    pub fn new(context: &Context) -> Intake {
+    pub(crate) fn new(context: &Context) -> Intake {
         let settings = &context.settings;
         Intake {
             backpressure: Backpressure::new(context),
@@ -85,7 +85,7 @@ impl Intake {
 ///
 /// A method that returns `Option<ReaderAction>` returns `None` to continue with the next frame. An action ends the
 /// pass, and the reader takes it.
-pub struct Dispatcher<'a> {
+pub(crate) struct Dispatcher<'a> {
     pub client: Responder<'a>,
     pub intake: &'a mut Intake,
     pub results: &'a mut ResultRing,
@@ -94,7 +94,7 @@ pub struct Dispatcher<'a> {
 
 impl Dispatcher<'_> {
     /// Handles the frames in `inbox` until one stops the reader, and returns what the reader does next.
-    pub fn on_bytes(&mut self, inbox: &mut ReceiveBuffer) -> ReaderAction {
+    pub(crate) fn on_bytes(&mut self, inbox: &mut ReceiveBuffer) -> ReaderAction {
         let mut pass = self.intake.backpressure.leave(self.client.conn);
         let slice = Slice::begin();
         self.client.stats.begin_pass();

@@ -36,7 +36,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Since when there have been connections that wait for memory.
 #[derive(Default)]
-pub struct Shortage(Option<Instant>);
+pub(crate) struct Shortage(Option<Instant>);
 
 impl Shortage {
     /// Returns whether a waiting client runs out of time. Call this at every periodic check while memory is short.
@@ -51,7 +51,7 @@ impl Shortage {
 }
 
 /// The handler of one check of a frontend's connections.
-pub struct Evictor<'a> {
+pub(crate) struct Evictor<'a> {
     pub budget: &'a mut MemoryBudget,
     pub shortage: &'a mut Shortage,
     pub tree: &'a mut Tree,

@@ -13,7 +13,7 @@ use super::pipeline::RequestContext;
 use super::responder::Responder;
 
 /// Returns the extensions that a new connection can have.
-pub fn offered(context: &Context) -> Extensions {
+pub(crate) fn offered(context: &Context) -> Extensions {
     let configured = context.settings.extensions();
     if context.leader_lacks_extensions {
         configured.min(Extensions::Reads)
@@ -29,7 +29,7 @@ pub fn offered(context: &Context) -> Extensions {
 /// extensions, its path is returned. The caller must then call [`grant`] to turn them on, unless it throttles the
 /// request.
 #[inline]
-pub fn on_request(conn: &mut Conn, request: RequestContext, body: &[u8]) -> Option<&'static str> {
+pub(crate) fn on_request(conn: &mut Conn, request: RequestContext, body: &[u8]) -> Option<&'static str> {
     if conn.has_decided_extensions() {
         return None;
     }
@@ -44,7 +44,7 @@ pub fn on_request(conn: &mut Conn, request: RequestContext, body: &[u8]) -> Opti
 
 /// Handles a first request that reads `path` to discover the extensions. An ordinary znode at that path takes
 /// precedence.
-pub fn grant(client: &mut Responder<'_>, path: &str, warnings: &mut LogThrottle) {
+pub(crate) fn grant(client: &mut Responder<'_>, path: &str, warnings: &mut LogThrottle) {
     let Responder { conn, context, now, .. } = client;
     if context.tree.borrow().get(path).is_some() {
         if warnings.on_failed("extensions", path, now.monotonic) {

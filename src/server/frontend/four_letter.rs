@@ -107,7 +107,7 @@ pub(super) struct Reporter<'a> {
 
 impl<'a> Reporter<'a> {
     /// Creates a reporter of one frontend's state.
-    pub fn new(context: &'a Context, digests: &'a Digests) -> Reporter<'a> {
+    pub(crate) fn new(context: &'a Context, digests: &'a Digests) -> Reporter<'a> {
         Reporter { context, digests }
     }
 

@@ -31,7 +31,7 @@ use crate::mailbox::messages::{Committed, NewSession, PasswordCheck, Resume, ToR
 
 /// What the replica has decided about a handshake.
 #[derive(Clone, Copy)]
-pub enum HandshakeResult<'a> {
+pub(crate) enum HandshakeResult<'a> {
     /// This transaction has created a global session.
     Created(&'a Committed),
     /// The connection has a local session, or has resumed an existing one.
@@ -48,7 +48,7 @@ impl HandshakeResult<'_> {
 }
 
 /// Passes a handshake to the replica, unless the client must try another member.
-pub fn begin(
+pub(crate) fn begin(
     client: &mut Responder<'_>,
     record: &ConnectRequest<'_>,
     frame: &[u8],
@@ -164,7 +164,7 @@ fn accepts(context: &Context, session: SessionId, presented: PresentedPassword) 
 }
 
 /// Sends the ConnectResponse. If the session is granted, the connection starts serving it.
-pub fn respond(
+pub(crate) fn respond(
     client: &mut Responder<'_>,
     permit: ReplyPermit,
     session: SessionId,

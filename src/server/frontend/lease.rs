@@ -16,7 +16,7 @@ use status::roles::Mode;
 use super::connection::Conn;
 
 /// A frontend's view of the lease.
-pub struct LeaseCheck {
+pub(crate) struct LeaseCheck {
     shared: Arc<Shared>,
     is_read_only: bool,
     /// Whether the current lapse of the lease has been logged.
@@ -25,7 +25,7 @@ pub struct LeaseCheck {
 
 impl LeaseCheck {
     /// Creates the check of a frontend that is not in read-only mode.
-    pub fn new(shared: Arc<Shared>) -> LeaseCheck {
+    pub(crate) fn new(shared: Arc<Shared>) -> LeaseCheck {
         LeaseCheck {
             shared,
             is_read_only: false,
@@ -34,7 +34,7 @@ impl LeaseCheck {
     }
 
     /// Records the frontend's new mode.
-    pub fn set_mode(&mut self, mode: Mode) {
+    pub(crate) fn set_mode(&mut self, mode: Mode) {
         self.is_read_only = mode == Mode::ReadOnly;
     }
 
@@ -52,7 +52,7 @@ impl LeaseCheck {
     /// Closes a connection that has a session or has asked for one, after [`may_answer`](LeaseCheck::may_answer) has
     /// returned false.
     #[cold]
-    pub fn close(&mut self, conn: &mut Conn) {
+    pub(crate) fn close(&mut self, conn: &mut Conn) {
         if !conn.has_asked_for_session() || conn.link().is_closed() {
             return;
         }

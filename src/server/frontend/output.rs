@@ -32,7 +32,7 @@ pub(crate) const FLUSH_TURN_MAX: usize = 128;
 const SENT_TOGETHER_MIN: usize = 4;
 
 /// The connections that have something to send.
-pub struct Output {
+pub(crate) struct Output {
     /// Connections to flush at the end of this turn or a following one.
     dirty: VecDeque<ConnId>,
     /// The connections of the flush in progress. It is empty between flushes, and kept for its capacity.
@@ -53,7 +53,7 @@ pub struct Output {
 
 impl Output {
     /// Creates the state of a frontend that has nothing to send.
-    pub fn new(context: &Context) -> Output {
+    pub(crate) fn new(context: &Context) -> Output {
         Output {
             dirty: VecDeque::new(),
             chosen: Vec::new(),
@@ -68,18 +68,18 @@ impl Output {
     }
 
     /// Returns the connections whose replies are being sent by a separate task or by the kernel.
-    pub fn sending(&self) -> impl Iterator<Item = ConnId> {
+    pub(crate) fn sending(&self) -> impl Iterator<Item = ConnId> {
         self.sending.values().copied()
     }
 
     /// Returns whether a connection waits for a flush.
-    pub fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         !self.dirty.is_empty()
     }
 
     /// Queues a connection for a flush, because a reply has entered its outbox.
     #[inline]
-    pub fn on_reply(&mut self, id: ConnId) {
+    pub(crate) fn on_reply(&mut self, id: ConnId) {
         // A turn tends to touch the same connection several times in a row, so this catches most duplicates.
         if self.dirty.back() != Some(&id) {
             self.dirty.push_back(id);
@@ -93,7 +93,7 @@ impl Output {
     }
 
     /// Returns the number of watches that this batch has fired, counting only changes that fire many.
-    pub fn visits(&self) -> u64 {
+    pub(crate) fn visits(&self) -> u64 {
         self.visits
     }
 
@@ -109,7 +109,7 @@ impl Output {
     }
 
     /// Counts `len` bytes of notifications, and queues their connection for a flush unless earlier ones have done so.
-    pub fn on_notification(&mut self, conn: &mut Conn, len: usize) {
+    pub(crate) fn on_notification(&mut self, conn: &mut Conn, len: usize) {
         if conn.notifications().unflushed_bytes() == 0 {
             self.dirty.push_back(conn.id());
         }
@@ -166,7 +166,7 @@ impl Output {
     }
 
     /// Sends what a connection's socket accepts now, and leaves the rest to a separate task.
-    pub fn flush(&mut self, conn: &mut Conn, budget: &mut MemoryBudget) {
+    pub(crate) fn flush(&mut self, conn: &mut Conn, budget: &mut MemoryBudget) {
         self.audit.write();
         self.forget(conn);
         work::charge(1);
@@ -204,7 +204,7 @@ impl Output {
     }
 
     /// Stops counting a connection's notifications, because it is flushed or removed.
-    pub fn forget(&mut self, conn: &mut Conn) {
+    pub(crate) fn forget(&mut self, conn: &mut Conn) {
         self.unflushed_bytes -= conn.notifications_mut().take_unflushed();
     }
 
@@ -223,7 +223,7 @@ impl Output {
     }
 
     /// Asserts that the queued connections have exactly the notifications that are counted here.
-    pub fn check(&self, conns: &ConnTable) {
+    pub(crate) fn check(&self, conns: &ConnTable) {
         let queued = conns.iter().filter(|conn| self.dirty.contains(&conn.id()));
         let queued_bytes: usize = queued.map(|conn| conn.notifications().unflushed_bytes()).sum();
         assert_eq!(self.unflushed_bytes, queued_bytes);

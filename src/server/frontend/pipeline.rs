@@ -28,7 +28,7 @@ use bytes::Bytes;
 use tree::acl::Identity;
 use tree::code::Code;
 
-pub use backlog::Backlog;
+pub(crate) use backlog::Backlog;
 
 use super::request::RequestKind;
 
@@ -38,7 +38,7 @@ const LEN_MAX: usize = 4096;
 
 /// Identifies the request that a reply belongs to.
 #[derive(Clone, Copy, Debug)]
-pub struct RequestContext {
+pub(crate) struct RequestContext {
     /// The request's xid, which the reply echoes.
     pub xid: i32,
     /// What the request is.
@@ -102,7 +102,7 @@ pub(crate) struct RequestSize {
 
 impl RequestSize {
     /// Returns the size of a request that does not count as large.
-    pub fn ordinary(body_len: usize) -> RequestSize {
+    pub(crate) fn ordinary(body_len: usize) -> RequestSize {
         RequestSize {
             body_len,
             is_large: false,
@@ -189,7 +189,7 @@ impl Wait {
 
 impl Pipeline {
     /// Creates an empty pipeline that contributes to `totals`.
-    pub fn new(totals: &Rc<Cell<Backlog>>) -> Pipeline {
+    pub(crate) fn new(totals: &Rc<Cell<Backlog>>) -> Pipeline {
         Pipeline {
             entries: VecDeque::new(),
             is_answering: false,
@@ -201,19 +201,19 @@ impl Pipeline {
     }
 
     /// Frees the memory of the queue, if it is empty.
-    pub fn trim(&mut self) {
+    pub(crate) fn trim(&mut self) {
         if self.entries.is_empty() {
             self.entries = VecDeque::new();
         }
     }
 
     /// Returns whether every request has been answered.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty() && !self.is_answering
     }
 
     /// Returns the totals over this pipeline's queued requests.
-    pub fn backlog(&self) -> Backlog {
+    pub(crate) fn backlog(&self) -> Backlog {
         self.backlog
     }
 
@@ -228,7 +228,7 @@ impl Pipeline {
 
     /// Returns the permit for a new request, if no earlier one is unanswered.
     #[inline]
-    pub fn begin(&mut self, request: RequestContext) -> Option<ReplyPermit> {
+    pub(crate) fn begin(&mut self, request: RequestContext) -> Option<ReplyPermit> {
         if !self.is_empty() {
             return None;
         }
@@ -237,7 +237,7 @@ impl Pipeline {
     }
 
     /// Adds a request that waits only for the requests before it.
-    pub fn push(&mut self, request: RequestContext, answer: Answer) {
+    pub(crate) fn push(&mut self, request: RequestContext, answer: Answer) {
         let body_len = match &answer {
             Answer::Read { body, .. } | Answer::ExclusiveWrite(body) => body.len(),
             Answer::Refusal(_) | Answer::Record(_) => 0,
@@ -247,7 +247,7 @@ impl Pipeline {
 
     /// Adds a request that waits for the replica's result, and returns its id.
     #[inline]
-    pub fn submit(&mut self, request: RequestContext, size: RequestSize) -> u32 {
+    pub(crate) fn submit(&mut self, request: RequestContext, size: RequestSize) -> u32 {
         let id = self.next_id();
         let wait = Wait::Result {
             id,
@@ -288,7 +288,7 @@ impl Pipeline {
     /// requests, so `id` need not be the oldest request. Returns the request, or `None` if it no longer waits.
     ///
     /// The request gets no reply if `answer` is `None`, or if the request is a handshake.
-    pub fn resolve(&mut self, id: u32, answer: Option<Answer>) -> Option<RequestContext> {
+    pub(crate) fn resolve(&mut self, id: u32, answer: Option<Answer>) -> Option<RequestContext> {
         let entry = self.waiting_for_replica(id)?;
         entry.wait = match answer {
             Some(answer) if !entry.request.is_handshake() => Wait::Ready(answer),
@@ -298,7 +298,7 @@ impl Pipeline {
     }
 
     /// Turns a completed sync into a read that is ready. That read checks no ACL, so it needs no identities.
-    pub fn on_synced(&mut self, id: u32) {
+    pub(crate) fn on_synced(&mut self, id: u32) {
         if let Some(entry) = self.waiting_for_replica(id)
             && let Wait::Sync { body, .. } = &mut entry.wait
         {
@@ -314,7 +314,7 @@ impl Pipeline {
     /// Returns the permit for a write that has just been applied, and its body if that was kept. If an earlier request
     /// is unanswered, the write gets no reply instead.
     #[inline]
-    pub fn on_committed(&mut self, id: u32) -> Option<(ReplyPermit, Option<Bytes>)> {
+    pub(crate) fn on_committed(&mut self, id: u32) -> Option<(ReplyPermit, Option<Bytes>)> {
         let Some((permit, Wait::Result { body, .. })) = self.pop_if(|first| first.wait.is_for_result(id)) else {
             self.leave_unanswered(id);
             return None;
@@ -343,7 +343,7 @@ impl Pipeline {
 
     /// Returns the permit and the answer of the oldest request, if it waits for nothing else.
     #[inline]
-    pub fn next(&mut self) -> Option<(ReplyPermit, Answer)> {
+    pub(crate) fn next(&mut self) -> Option<(ReplyPermit, Answer)> {
         let (permit, wait) = self.pop_if(|first| matches!(first.wait, Wait::Ready(_)))?;
         match wait {
             Wait::Ready(answer) => Some((permit, answer)),
@@ -399,14 +399,14 @@ impl Pipeline {
     /// Takes back a permit, because its reply has its place in the output, or because its request is alone and is
     /// submitted again.
     #[inline]
-    pub fn end(&mut self, permit: ReplyPermit) -> RequestContext {
+    pub(crate) fn end(&mut self, permit: ReplyPermit) -> RequestContext {
         assert!(self.is_answering, "the permit belongs to another connection");
         self.is_answering = false;
         permit.request
     }
 
     /// Returns the id of the oldest request, if it is a sync that waits for the replica.
-    pub fn first_sync(&self) -> Option<u32> {
+    pub(crate) fn first_sync(&self) -> Option<u32> {
         match self.first_wait()? {
             Wait::Sync { id, .. } => Some(*id),
             _ => None,
@@ -414,12 +414,12 @@ impl Pipeline {
     }
 
     /// Returns whether no further reply can follow. The connection must then close, or its client would keep waiting.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         matches!(self.first_wait(), Some(Wait::Forever))
     }
 
     /// Checks all pipelines of a frontend between two turns of its executor.
-    pub fn check<'p>(pipelines: impl Iterator<Item = &'p Pipeline>, mut totals: Backlog) {
+    pub(crate) fn check<'p>(pipelines: impl Iterator<Item = &'p Pipeline>, mut totals: Backlog) {
         for pipeline in pipelines {
             assert!(!pipeline.is_answering, "a permit was dropped without a reply");
             assert!(pipeline.entries.len() <= LEN_MAX);

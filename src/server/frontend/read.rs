@@ -91,7 +91,7 @@ pub(super) struct ListRequest<'a> {
 
 impl<'a> ListRequest<'a> {
     /// Decodes the body of a getChildren, a getChildren2 or a filtered list. Returns `None` if it is malformed.
-    pub fn decode(op: Op, body: &'a [u8]) -> Option<ListRequest<'a>> {
+    pub(crate) fn decode(op: Op, body: &'a [u8]) -> Option<ListRequest<'a>> {
         let mut reader = Reader::new(body);
         let GetChildrenRequest { path, watch } = GetChildrenRequest::decode(&mut reader).ok()?;
         let kind = match op {
@@ -127,7 +127,7 @@ pub(super) struct Reading<'a> {
 impl Reading<'_> {
     /// Writes the record of the reply.
     #[inline]
-    pub fn answer(&mut self, op: Op, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
+    pub(crate) fn answer(&mut self, op: Op, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
         let opcode = match op {
             Op::ZooKeeper(opcode) => opcode,
             Op::Keeper(KeeperOp::FilteredList) => return self.get_children(op, body, frame),

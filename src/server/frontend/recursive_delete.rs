@@ -45,14 +45,14 @@ const ANY_VERSION: i32 = -1;
 const PRUNING_CXID_BITS: i32 = i32::MIN >> 1;
 
 /// A multi that deletes part of a subtree.
-pub struct Batch {
+pub(crate) struct Batch {
     pub body: Bytes,
     /// The maximum number of deletes in further batches.
     pub deletes_left: u32,
 }
 
 /// One of ClickHouse Keeper's writes, decoded.
-pub struct KeeperWrite<'a> {
+pub(crate) struct KeeperWrite<'a> {
     op: KeeperOp,
     /// The operations of the request. The list is empty if the request is malformed.
     parts: Vec<WriteOp<'a>>,
@@ -66,13 +66,13 @@ struct Prunable<'w, 'a> {
 
 impl<'a> KeeperWrite<'a> {
     /// Decodes the body of a request. A malformed one is left for the leader to reject.
-    pub fn new(op: KeeperOp, body: &'a [u8]) -> KeeperWrite<'a> {
+    pub(crate) fn new(op: KeeperOp, body: &'a [u8]) -> KeeperWrite<'a> {
         let parts = WriteOp::decode_all(op, body).unwrap_or_default();
         KeeperWrite { op, parts }
     }
 
     /// Returns the operation of the request as a whole.
-    pub fn op(&self) -> KeeperOp {
+    pub(crate) fn op(&self) -> KeeperOp {
         self.op
     }
 

@@ -11,7 +11,7 @@ use runtime::clock;
 use shared::LimitReached;
 
 /// Logs each cause once per address, and again after a growing interval.
-pub struct RefusalLog {
+pub(crate) struct RefusalLog {
     throttle: LogThrottle,
 }
 

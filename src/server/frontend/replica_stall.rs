@@ -26,7 +26,7 @@ const HUNG_AFTER_MS: u64 = 30_000;
 
 /// How long the replica has not run its timers. A stall is *long* from `ringkeeper.suspectAfterMs` on.
 #[derive(Default)]
-pub struct ReplicaStall {
+pub(crate) struct ReplicaStall {
     /// The number of times that the replica had run its timers at the last check. It is stalled while that number stays
     /// the same.
     ticks: u64,
@@ -98,7 +98,7 @@ pub(crate) fn endangers(timeout_ms: i32, context: &Context) -> bool {
 impl ReplicaStall {
     /// Publishes the replica's health, and closes the connections whose sessions the stall puts at risk. Call it once
     /// in each [`CHECK_INTERVAL`].
-    pub fn check(&mut self, conns: &mut ConnTable, context: &mut Context) {
+    pub(crate) fn check(&mut self, conns: &mut ConnTable, context: &mut Context) {
         if context.is_first_frontend() {
             self.publish_health(context);
         }

@@ -8,7 +8,7 @@ pub(crate) const NO_ABBREVIATION: &str = "NA";
 
 /// What a request is, which determines the path that it takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RequestKind {
+pub(crate) enum RequestKind {
     /// A connection's first frame, which creates or resumes a session.
     Handshake,
     /// An auth packet. Its reply bypasses the pipeline.
@@ -33,7 +33,7 @@ pub enum RequestKind {
 
 /// The operation of a read or a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Op {
+pub(crate) enum Op {
     /// An operation of ZooKeeper's protocol.
     ZooKeeper(OpCode),
     /// One of ClickHouse Keeper's extensions.

@@ -45,7 +45,7 @@ use schedule::ReplySchedule;
 use stats::ReplyStats;
 
 /// The zxid of a reply that reflects no state of the tree, such as a rejection before the pipeline.
-pub const NO_ZXID: i64 = 0;
+pub(crate) const NO_ZXID: i64 = 0;
 /// The zxid of the reply to an unknown operation.
 const UNKNOWN_OP_ZXID: i64 = -1;
 
@@ -55,7 +55,7 @@ const REPLY_HEADER_LEN: usize = 16;
 const OVERDUE_REPLY_BYTES: usize = 512;
 
 /// The handler of one connection's replies.
-pub struct Responder<'a> {
+pub(crate) struct Responder<'a> {
     pub conn: &'a mut Conn,
     pub context: &'a Context,
     pub budget: &'a mut MemoryBudget,
@@ -71,7 +71,7 @@ pub struct Responder<'a> {
 impl Responder<'_> {
     /// Adds a request to the pipeline that waits for the replica, and returns where the replica must reply.
     #[inline]
-    pub fn submit(&mut self, request: RequestContext, body_len: usize) -> ReplyTo {
+    pub(crate) fn submit(&mut self, request: RequestContext, body_len: usize) -> ReplyTo {
         let is_large = self.context.settings.is_large(body_len);
         let request_id = self
             .conn
@@ -315,14 +315,14 @@ impl Responder<'_> {
     }
 
     /// Handles the replica's report that a sync is complete, and answers the requests that are then ready.
-    pub fn on_synced(&mut self, request_id: u32) {
+    pub(crate) fn on_synced(&mut self, request_id: u32) {
         self.conn.pipeline_mut().on_synced(request_id);
         self.answer_ready();
     }
 
     /// Handles the result of a request that got no zxid. Without an `answer`, the connection closes after the earlier
     /// replies.
-    pub fn on_result(&mut self, request_id: u32, answer: Option<Answer>) {
+    pub(crate) fn on_result(&mut self, request_id: u32, answer: Option<Answer>) {
         let is_dropped = answer.is_none();
         let is_disk_full = matches!(answer, Some(Answer::Refusal(Code::SystemError)));
         let Some(request) = self.conn.pipeline_mut().resolve(request_id, answer) else {

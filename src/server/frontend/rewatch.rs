@@ -33,7 +33,7 @@ use super::{ReaderAction, replay};
 const MISSED_EVENT_ZXID: i64 = -1;
 
 /// What a connection's reader does after [`step`].
-pub enum Step {
+pub(crate) enum Step {
     /// It reads the next request.
     Continue,
     /// It waits in the queue for this cause.
@@ -43,7 +43,7 @@ pub enum Step {
 }
 
 /// Decodes a setWatches request. As in ZooKeeper, the watches before an invalid null still take effect.
-pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[u8]) {
+pub(crate) fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[u8]) {
     let session = client.conn.session();
     let stats = &mut client.stats;
     stats.log_read_if_slow(request, body, session, client.context, client.now);
@@ -75,12 +75,12 @@ pub(crate) fn begin_resume(conn: &mut Conn, request: RequestContext, body: &[u8]
 
 /// Returns whether [`step`] must run before the connection's next request is read.
 #[inline]
-pub fn is_pending(conn: &Conn) -> bool {
+pub(crate) fn is_pending(conn: &Conn) -> bool {
     conn.restoration().has_pending() || conn.notifications().withheld.has_due()
 }
 
 /// Executes one slice of the connection's request or of its withheld events, unless it must pause.
-pub fn step(client: &mut Responder<'_>, results: &ResultRing, slice: Slice) -> Step {
+pub(crate) fn step(client: &mut Responder<'_>, results: &ResultRing, slice: Slice) -> Step {
     if client.conn.phase() != Phase::Serving || client.conn.link().is_closed() {
         return Step::Continue;
     }

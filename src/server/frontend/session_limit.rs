@@ -23,7 +23,7 @@ const PERIOD_MS: i64 = 60_000;
 const ADDRESSES_MAX: usize = 4096;
 
 /// One frontend's counts of new sessions, by address.
-pub struct SessionLimit {
+pub(crate) struct SessionLimit {
     /// The attempts to open a session in the current period.
     opened: HashMap<IpAddr, u32>,
     period_ends: Millis,
@@ -41,7 +41,7 @@ impl Default for SessionLimit {
 }
 
 /// Returns whether the sessions have reached their limit.
-pub fn is_reached(context: &Context) -> bool {
+pub(crate) fn is_reached(context: &Context) -> bool {
     session_count(context) >= context.shared.client_limits.sessions_max()
 }
 
@@ -53,7 +53,7 @@ fn session_count(context: &Context) -> u64 {
 
 impl SessionLimit {
     /// Counts an attempt to open a session from `address`, and returns whether it is allowed.
-    pub fn admits(&mut self, address: IpAddr, context: &Context, now: Millis) -> bool {
+    pub(crate) fn admits(&mut self, address: IpAddr, context: &Context, now: Millis) -> bool {
         let sessions = session_count(context);
         let limit = context.shared.client_limits.sessions_max();
         let percent = sessions.saturating_mul(100) / limit;

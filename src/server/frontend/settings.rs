@@ -14,7 +14,7 @@ use tree::scheme::Schemes;
 const LOG_BEHIND_SEGMENT_DIVISOR: usize = 8;
 
 /// The settings and constants of a frontend.
-pub struct FrontendSettings {
+pub(crate) struct FrontendSettings {
     /// The maximum length of a client's frame (`jute.maxbuffer`).
     pub frame_len_max_bytes: usize,
     /// The minimum session timeout. A client that requests a shorter timeout gets this one.
@@ -62,7 +62,7 @@ pub struct FrontendSettings {
 
 impl FrontendSettings {
     /// Derives the settings from the configuration, the server's directories and its start time.
-    pub fn new(
+    pub(crate) fn new(
         config: Config,
         layout: String,
         snapshot_dir: &Path,
@@ -97,7 +97,7 @@ impl FrontendSettings {
 
     /// Returns the settings for a reloaded configuration.
     #[must_use]
-    pub fn reloaded(&self, config: Config) -> FrontendSettings {
+    pub(crate) fn reloaded(&self, config: Config) -> FrontendSettings {
         let new = FrontendSettings::new(
             config,
             self.layout.clone(),
@@ -113,7 +113,7 @@ impl FrontendSettings {
     }
 
     /// Returns the settings for preparing transactions.
-    pub fn prep(&self) -> PrepSettings {
+    pub(crate) fn prep(&self) -> PrepSettings {
         let ensemble = &self.config.ensemble;
         let membership = self.config.membership.as_ref();
         PrepSettings {

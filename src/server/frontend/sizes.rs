@@ -28,7 +28,7 @@ const LIST_ADVICE: &str =
     "a Java client cannot read a list above its jute.maxbuffer, so delete children or spread them over several parents";
 
 /// The state of a frontend's warnings about sizes.
-pub struct SizeWarnings {
+pub(crate) struct SizeWarnings {
     growth: RecentGrowth,
     throttle: LogThrottle,
 }
@@ -45,7 +45,7 @@ impl Default for SizeWarnings {
 impl SizeWarnings {
     /// Handles a transaction that was applied to a tree of `before_bytes`.
     #[inline]
-    pub fn on_applied(
+    pub(crate) fn on_applied(
         &mut self,
         txn: &Txn,
         before_bytes: u64,
@@ -184,7 +184,7 @@ fn created_ephemeral(op: &TxnOp) -> Option<&str> {
 }
 
 /// Cuts a path for a log line.
-pub fn shortened(path: &str) -> &str {
+pub(crate) fn shortened(path: &str) -> &str {
     &path[..path.floor_char_boundary(PATH_LEN_MAX)]
 }
 

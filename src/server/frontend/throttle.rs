@@ -24,7 +24,7 @@ use super::responder::Responder;
 
 /// The kind of session that a handshake requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HandshakeKind {
+pub(crate) enum HandshakeKind {
     /// A new global session.
     Global,
     /// A new local session, known only to this server.
@@ -57,7 +57,7 @@ pub(super) enum WaitVerdict {
 
 /// The token bucket of handshakes.
 #[derive(Debug)]
-pub struct HandshakeBucket {
+pub(crate) struct HandshakeBucket {
     settings: ConnectionThrottle,
     tokens: u32,
     /// When tokens were last added.
@@ -70,7 +70,7 @@ pub struct HandshakeBucket {
 
 impl HandshakeBucket {
     /// Creates a full bucket.
-    pub fn new(settings: ConnectionThrottle, now: Millis) -> HandshakeBucket {
+    pub(crate) fn new(settings: ConnectionThrottle, now: Millis) -> HandshakeBucket {
         let tokens = settings.tokens.unwrap_or(0);
         HandshakeBucket {
             settings,
@@ -83,7 +83,7 @@ impl HandshakeBucket {
 
     /// Takes the tokens for a handshake. If it must be rejected, returns `Err` with the token deficit. `draw` is a
     /// random number in 0..1.
-    pub fn take(&mut self, kind: HandshakeKind, now: Millis, draw: f64) -> Result<(), u32> {
+    pub(crate) fn take(&mut self, kind: HandshakeKind, now: Millis, draw: f64) -> Result<(), u32> {
         let Some(size) = self.settings.tokens else {
             return Ok(());
         };
@@ -103,7 +103,7 @@ impl HandshakeBucket {
     }
 
     /// Returns the share of handshakes that is rejected even if tokens are available.
-    pub fn drop_probability(&self) -> f64 {
+    pub(crate) fn drop_probability(&self) -> f64 {
         self.drop_probability
     }
 

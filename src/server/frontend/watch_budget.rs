@@ -24,7 +24,7 @@ const PARTS: u64 = 5;
 const STEPS: u64 = 64;
 
 /// This frontend's view of the limit.
-pub struct WatchBudget {
+pub(crate) struct WatchBudget {
     limit: WatchLimit,
     /// The memory that was last reported to the other frontends.
     published_bytes: u64,
@@ -50,7 +50,7 @@ struct Holder {
 
 impl WatchBudget {
     /// Creates the budget with the server's current limit, or with none if that is not known yet.
-    pub fn new(context: &Context) -> WatchBudget {
+    pub(crate) fn new(context: &Context) -> WatchBudget {
         let limit = match context.shared.client_limits.get() {
             Some(limits) => limits.watches,
             None => WatchLimit::fixed(u64::MAX),
@@ -64,18 +64,18 @@ impl WatchBudget {
     }
 
     /// Changes the limit, which takes effect at the next [`check`](WatchBudget::check).
-    pub fn set_limit(&mut self, limit: WatchLimit) {
+    pub(crate) fn set_limit(&mut self, limit: WatchLimit) {
         self.limit = limit;
     }
 
     /// Returns whether the watches have grown by a step since the last [`check`](WatchBudget::check).
     #[inline]
-    pub fn is_due(&self, watches: &Watches) -> bool {
+    pub(crate) fn is_due(&self, watches: &Watches) -> bool {
         watches.memory_bytes() > self.due_above_bytes
     }
 
     /// Warns near the limit, and closes the connections with the most watches until the rest fit.
-    pub fn check(&mut self, watches: &Watches, conns: &mut ConnTable, context: &Context, metrics: &mut Metrics) {
+    pub(crate) fn check(&mut self, watches: &Watches, conns: &mut ConnTable, context: &Context, metrics: &mut Metrics) {
         let limit_bytes = self.limit.bytes(context.tree.borrow().memory_bytes());
         let own_bytes = watches.memory_bytes();
         let share_bytes = limit_bytes / context.count as u64;

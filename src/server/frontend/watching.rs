@@ -54,7 +54,7 @@ const VISITS_MAX: u64 = 16 << 20;
 const MANY_VISITS: u64 = 64;
 
 /// The handler of a transaction's notifications.
-pub struct Notifier<'a> {
+pub(crate) struct Notifier<'a> {
     pub watches: &'a mut Watches,
     pub conns: &'a mut ConnTable,
     pub output: &'a mut Output,
@@ -89,7 +89,7 @@ enum Delivery {
 
 impl Notifier<'_> {
     /// Fires the watches for all changes of the transaction `zxid`.
-    pub fn notify(mut self, effects: &Effects, zxid: Zxid) {
+    pub(crate) fn notify(mut self, effects: &Effects, zxid: Zxid) {
         let mut changes = effects.changes();
         if !has_long_events(effects) {
             for change in changes {
@@ -277,7 +277,7 @@ pub(super) fn watcher(id: ConnId) -> WatcherId {
 }
 
 /// Returns the path under which a watch is stored.
-pub fn watched<'r>(path: &'r Option<Cow<'_, str>>) -> &'r str {
+pub(crate) fn watched<'r>(path: &'r Option<Cow<'_, str>>) -> &'r str {
     path.as_deref().unwrap_or(NULL_PATH)
 }
 

@@ -10,11 +10,11 @@ use super::messages::SocketId;
 
 /// A token that a connection holds while it is open. [`Counts`] holds one reference itself, so the number of
 /// connections is the reference count minus one.
-pub type Slot = Rc<()>;
+pub(crate) type Slot = Rc<()>;
 
 /// The counters of one port or of a whole link. A count is the number of slots that have been handed out.
 #[derive(Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     next_accepted: Cell<u64>,
     /// Incoming connections, including those in their handshake.
     incoming: Slot,
@@ -24,7 +24,7 @@ pub struct Counts {
 
 impl Counts {
     /// Counts an incoming connection, unless there are `limit` already.
-    pub fn admit(&self, from: SocketAddr, limit: usize) -> Option<Slot> {
+    pub(crate) fn admit(&self, from: SocketAddr, limit: usize) -> Option<Slot> {
         let connections = Rc::strong_count(&self.incoming) - 1;
         let is_full = connections >= limit;
         let was_full = self.has_logged_limit.replace(is_full);
@@ -35,17 +35,17 @@ impl Counts {
     }
 
     /// Counts a connection that is handed to the replica.
-    pub fn establish(&self) -> Slot {
+    pub(crate) fn establish(&self) -> Slot {
         Rc::clone(&self.established)
     }
 
     /// Returns the number of connections that were handed to the replica and are not closed yet.
-    pub fn established(&self) -> usize {
+    pub(crate) fn established(&self) -> usize {
         Rc::strong_count(&self.established) - 1
     }
 
     /// Returns the id for the next incoming connection.
-    pub fn next_id(&self) -> SocketId {
+    pub(crate) fn next_id(&self) -> SocketId {
         let number = self.next_accepted.get();
         self.next_accepted.set(number + 1);
         SocketId::accepted(number)

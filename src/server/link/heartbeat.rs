@@ -31,7 +31,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const DRAIN_PAUSE: Duration = Duration::from_millis(2);
 
 /// Runs the election port on the current executor until `finished` completes and the connections have closed.
-pub async fn run(settings: LinkSettings, ends: LinkEnds, stop: Stop, finished: impl Future<Output = ()>) {
+pub(crate) async fn run(settings: LinkSettings, ends: LinkEnds, stop: Stop, finished: impl Future<Output = ()>) {
     let links = Links::new(settings, ends, stop).start_election_port();
     future::or(finished, future::or(watch_pulse(&links), send_keepalives(&links))).await;
     // `End` and the last notifications may still be in the mailbox.

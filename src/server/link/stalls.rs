@@ -40,7 +40,7 @@ impl HeartbeatTiming {
 
 /// A stall, as the heartbeat thread sees it.
 #[derive(Clone, Copy, Debug)]
-pub struct Stall {
+pub(crate) struct Stall {
     /// The id that the stall's heartbeats carry. It is the time of the last tick before the series began, so all stalls
     /// of a series have the same id.
     pub id: Millis,
@@ -59,14 +59,14 @@ impl Stall {
 
 /// The sender's current series of long stalls.
 #[derive(Default)]
-pub struct StallSeries {
+pub(crate) struct StallSeries {
     /// The last long stall, and the first tick after it.
     last: Option<(Stall, Millis)>,
 }
 
 impl StallSeries {
     /// Returns the stall that follows the tick at `ticked_at`.
-    pub fn begin(&self, ticked_at: Millis, timing: &HeartbeatTiming) -> Stall {
+    pub(crate) fn begin(&self, ticked_at: Millis, timing: &HeartbeatTiming) -> Stall {
         match self.last {
             Some((last, ended_at)) if ticked_at.ms_since(ended_at) < timing.suspect_ms => Stall {
                 id: last.id,
@@ -82,7 +82,7 @@ impl StallSeries {
     }
 
     /// Records the tick that ends `stall`. A short stall uses no budget, because it needed no heartbeats.
-    pub fn end(&mut self, stall: Stall, ticked_at: Millis, timing: &HeartbeatTiming) {
+    pub(crate) fn end(&mut self, stall: Stall, ticked_at: Millis, timing: &HeartbeatTiming) {
         if ticked_at.ms_since(stall.began_at) > timing.suspect_ms {
             self.last = Some((stall, ticked_at));
         }
@@ -91,7 +91,7 @@ impl StallSeries {
 
 /// The reason why a quorum connection is silent although it may work.
 #[derive(Clone, Copy, Debug)]
-pub enum Stalled {
+pub(crate) enum Stalled {
     /// The member at the other end is stalled.
     Partner,
     /// This member's link executor is stalled.
@@ -102,7 +102,7 @@ pub enum Stalled {
 /// member at the other end, the *partner*. A stall that began long after the connection fell silent is not accepted.
 /// Otherwise repeated stalls could keep a dead connection alive.
 #[derive(Debug, Default)]
-pub struct StallFilter {
+pub(crate) struct StallFilter {
     received_at: Millis,
     /// The id of the partner's stall that was last accepted.
     partner_stall: Option<Millis>,
@@ -112,14 +112,14 @@ pub struct StallFilter {
 
 impl StallFilter {
     /// Records that bytes have arrived on the quorum connection.
-    pub fn on_received(&mut self, now: Millis) {
+    pub(crate) fn on_received(&mut self, now: Millis) {
         self.received_at = now;
     }
 
     /// Whether the stall `id` postpones suspicion. The stall must have begun within `suspect_ms` of the last received
     /// bytes. A stall is first reported `after_ms` after it began, so that time is added to the limit. Once accepted,
     /// the same id stays accepted until another stall of that kind replaces it.
-    pub fn accepts(&mut self, stalled: Stalled, id: Millis, now: Millis, timing: &HeartbeatTiming) -> bool {
+    pub(crate) fn accepts(&mut self, stalled: Stalled, id: Millis, now: Millis, timing: &HeartbeatTiming) -> bool {
         let accepted = match stalled {
             Stalled::Partner => &mut self.partner_stall,
             Stalled::OwnLink => &mut self.own_link_stall,

@@ -113,7 +113,7 @@ fn hold_for(last: Zxid, oldest: Zxid) -> Zxid {
 }
 
 /// Applies the positions of backups to the log.
-pub struct BackupRetention<D: Disk> {
+pub(crate) struct BackupRetention<D: Disk> {
     log: Rc<ServerLog<D>>,
     requests: Requests,
     file: PositionsFile<D>,
@@ -122,7 +122,7 @@ pub struct BackupRetention<D: Disk> {
 
 impl<D: Disk> BackupRetention<D> {
     /// Applies the positions that are saved in `dir`. Call this before the first purge.
-    pub fn restore(log: Rc<ServerLog<D>>, disk: D, dir: PathBuf, bytes_max: u64) -> BackupRetention<D> {
+    pub(crate) fn restore(log: Rc<ServerLog<D>>, disk: D, dir: PathBuf, bytes_max: u64) -> BackupRetention<D> {
         let now = Now::read().instant;
         let file = PositionsFile::open(disk, dir, now);
         let oldest = Zxid::from_u64(log.log().oldest());
@@ -137,7 +137,7 @@ impl<D: Disk> BackupRetention<D> {
     }
 
     /// Handles the positions that backups report. Runs on the log's executor until it stops.
-    pub async fn run(mut self, channel: RequestChannel<BackupPosition, ()>) {
+    pub(crate) async fn run(mut self, channel: RequestChannel<BackupPosition, ()>) {
         loop {
             let is_idle = self.requests.latest.is_empty() && self.file.positions().is_empty();
             let check = async {

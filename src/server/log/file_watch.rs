@@ -35,7 +35,7 @@ const TOUCH_INTERVAL: Duration = Duration::from_secs(600);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Watches the files until the executor ends.
-pub async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
+pub(crate) async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
     store.begin_watching().await;
     runtime::spawn(touch_periodically(Rc::clone(&store))).detach();
 

@@ -46,7 +46,7 @@ pub(crate) struct StoredBatch {
 
 impl StoredBatch {
     /// Describes a batch that was written once, while nothing else was in flight.
-    pub fn lone(size: AppendTotals, started: Instant) -> StoredBatch {
+    pub(crate) fn lone(size: AppendTotals, started: Instant) -> StoredBatch {
         StoredBatch {
             size,
             started,
@@ -59,7 +59,7 @@ impl StoredBatch {
 
 impl Pacer {
     /// Creates a pacer with a fixed depth, or one that adapts.
-    pub fn new(fixed_depth: Option<usize>, path: CommitPath) -> Pacer {
+    pub(crate) fn new(fixed_depth: Option<usize>, path: CommitPath) -> Pacer {
         Pacer {
             fixed_depth,
             time: WriteTime::default(),
@@ -71,7 +71,7 @@ impl Pacer {
     }
 
     /// Returns whether more than one write may be in flight.
-    pub fn allows_overlap(&self) -> bool {
+    pub(crate) fn allows_overlap(&self) -> bool {
         match self.fixed_depth {
             Some(depth) => depth > 1,
             None => self.time.is_slow() && self.depth.limit() > 1,
@@ -79,7 +79,7 @@ impl Pacer {
     }
 
     /// Returns when a write may start while `in_flight` others are, or `None` if one of them must end first.
-    pub fn next_start(&self, in_flight: usize, now: Instant) -> Option<Instant> {
+    pub(crate) fn next_start(&self, in_flight: usize, now: Instant) -> Option<Instant> {
         let limit = self.fixed_depth.unwrap_or(self.depth.limit());
         if in_flight >= limit {
             return None;
@@ -97,7 +97,7 @@ impl Pacer {
     }
 
     /// Records the start of a write that others may overlap.
-    pub fn on_start(&mut self, now: Instant) {
+    pub(crate) fn on_start(&mut self, now: Instant) {
         self.last_start = Some(now);
     }
 
@@ -109,7 +109,7 @@ impl Pacer {
     }
 
     /// Records the end of a batch's write.
-    pub fn on_stored(&mut self, batch: StoredBatch, now: Instant) {
+    pub(crate) fn on_stored(&mut self, batch: StoredBatch, now: Instant) {
         let took = now.saturating_duration_since(batch.started);
         let previous_end = self.last_end.replace(now).unwrap_or(now);
         let since_previous = now.saturating_duration_since(previous_end);

@@ -39,7 +39,7 @@ use storage::scrub::{DurableSegment, VerifyError, verify_snapshot};
 const HEAL_RETRY: Duration = Duration::from_secs(1);
 
 /// The state of the scrubber's tasks.
-pub struct Scrubber<D: Disk> {
+pub(crate) struct Scrubber<D: Disk> {
     disk: D,
     settings: Scrub,
     store: Rc<MemberStore<D>>,
@@ -54,7 +54,7 @@ pub struct Scrubber<D: Disk> {
 
 impl<D: Disk> Scrubber<D> {
     /// Spawns the scrubber's tasks, unless the settings disable it. They end with the executor.
-    pub fn start(disk: D, settings: Scrub, store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
+    pub(crate) fn start(disk: D, settings: Scrub, store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
         if settings.rate_kib_per_s == 0 || settings.pause_ms == 0 {
             return;
         }

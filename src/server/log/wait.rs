@@ -32,7 +32,7 @@ const SMOOTHING: u32 = 8;
 
 /// How the log waits for its syncs.
 #[derive(Clone, Debug)]
-pub enum WaitRule {
+pub(crate) enum WaitRule {
     /// Always in the same way.
     Always(Wait),
     /// Chosen for each sync, from the recent load.
@@ -41,7 +41,7 @@ pub enum WaitRule {
 
 /// Moving averages of the sync time and of the rate of non-write requests.
 #[derive(Clone, Debug)]
-pub struct RecentLoad {
+pub(crate) struct RecentLoad {
     /// The average duration of a sync.
     sync_time: Duration,
     /// The average time between two syncs.
@@ -66,7 +66,7 @@ impl Default for RecentLoad {
 
 impl WaitRule {
     /// Chooses how to wait for the sync of `batch`. `non_writes` is the number of non-write requests since startup.
-    pub fn choose(&mut self, batch: AppendTotals, non_writes: u64, now: Instant) -> Wait {
+    pub(crate) fn choose(&mut self, batch: AppendTotals, non_writes: u64, now: Instant) -> Wait {
         match self {
             WaitRule::Always(wait) => *wait,
             WaitRule::Adaptive(load) => load.choose(batch, non_writes, now),
@@ -74,7 +74,7 @@ impl WaitRule {
     }
 
     /// Records the duration of a completed sync.
-    pub fn on_synced(&mut self, took: Duration) {
+    pub(crate) fn on_synced(&mut self, took: Duration) {
         if let WaitRule::Adaptive(load) = self {
             load.sync_time = moving_average(load.sync_time, took);
         }

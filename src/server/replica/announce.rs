@@ -24,7 +24,7 @@ const ANNOUNCE_TURN_MAX: usize = 128;
 
 /// Announces transactions, and remembers when they became durable.
 #[derive(Default)]
-pub struct Announcer {
+pub(crate) struct Announcer {
     syncs: SyncHistory,
 }
 

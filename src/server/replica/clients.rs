@@ -21,7 +21,7 @@ use forwarded::Forwarded;
 use syncs::Syncs;
 
 /// This server's clients. Everything but the local sessions is discarded when their connections are closed.
-pub struct Clients {
+pub(crate) struct Clients {
     pub frontends: Rc<Frontends>,
     pub sessions: Sessions,
     pub forwarded: Forwarded,
@@ -33,7 +33,7 @@ pub struct Clients {
 
 impl Clients {
     /// Creates the state of a server without clients. `first_session` is the id of the first new session.
-    pub fn new(frontends: Frontends, first_session: SessionId, locals: LocalSessionSet) -> Clients {
+    pub(crate) fn new(frontends: Frontends, first_session: SessionId, locals: LocalSessionSet) -> Clients {
         let frontends = Rc::new(frontends);
         let sessions = Sessions::new(Rc::clone(&frontends), first_session, locals);
         Clients {
@@ -48,7 +48,7 @@ impl Clients {
     /// Closes the local connection of `session`, and stops waiting for the results of the requests that it has
     /// forwarded. Results are matched by session and cxid, and the client may reuse its cxids on another connection. A
     /// request that kept waiting could therefore be answered with the result of a different one.
-    pub fn abandon(&mut self, session: SessionId) {
+    pub(crate) fn abandon(&mut self, session: SessionId) {
         self.sessions.evict(session);
         for reply_to in self.forwarded.discard(session) {
             self.frontends.reject_former_owner(reply_to);

@@ -41,7 +41,7 @@ const CONTROL_FRONTEND: u16 = 0;
 
 /// The unanswered control requests of this member's clients. There is at most one per connection.
 #[derive(Debug, Default)]
-pub struct Controls {
+pub(crate) struct Controls {
     last_number: i64,
     /// The requests, oldest first.
     waiting: Vec<PendingCall>,
@@ -75,7 +75,7 @@ impl PendingCall {
 
 impl Controls {
     /// Handles the control request of a client of this server.
-    pub fn start(&mut self, requests: &mut Requests<'_>, call: Box<ControlCall>) {
+    pub(crate) fn start(&mut self, requests: &mut Requests<'_>, call: Box<ControlCall>) {
         let from = own_id(requests);
         let frontends = &requests.clients.frontends;
         let now = requests.now;
@@ -114,7 +114,7 @@ impl Controls {
     }
 
     /// Handles an envelope for this member, or passes it on.
-    pub fn route(&mut self, requests: &mut Requests<'_>, envelope: ControlEnvelope) {
+    pub(crate) fn route(&mut self, requests: &mut Requests<'_>, envelope: ControlEnvelope) {
         if let Err(refusal) = self.try_route(requests, &envelope)
             && let ControlMessage::Request { .. } = envelope.message
         {
@@ -123,7 +123,7 @@ impl Controls {
     }
 
     /// Like [`route`](Controls::route), for an envelope from another member. A leader may postpone it.
-    pub fn on_received(&mut self, requests: &mut Requests<'_>, envelope: ControlEnvelope) {
+    pub(crate) fn on_received(&mut self, requests: &mut Requests<'_>, envelope: ControlEnvelope) {
         let awaited = requests.db.committed().max(requests.db.reported());
         self.route_after(awaited, requests, envelope);
     }
@@ -197,7 +197,7 @@ impl Controls {
 
     /// Fails the requests that another member has not answered in time, or before the current `epoch` began. The
     /// later requests of their clients wait for them.
-    pub fn expire(&mut self, frontends: &Frontends, epoch: Epoch, now: Millis) {
+    pub(crate) fn expire(&mut self, frontends: &Frontends, epoch: Epoch, now: Millis) {
         for pending in std::mem::take(&mut self.waiting) {
             let Some(reason) = pending.failure(epoch, now) else {
                 self.waiting.push(pending);

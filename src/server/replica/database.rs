@@ -30,7 +30,7 @@ use crate::mailbox::messages::{Committed, ToLog};
 pub(crate) const OUTSTANDING_KEPT_MAX: usize = 4096;
 
 /// The replica's data. The fields that come from [`ReplicaParts`] are described there.
-pub struct Database {
+pub(crate) struct Database {
     tree: Rc<RefCell<Tree>>,
     /// The buffer for the effects of applying a transaction to `tree`. It is `None` if the replica does not apply
     /// transactions itself, because the frontend on this executor does.
@@ -59,7 +59,7 @@ pub struct Database {
 
 impl Database {
     /// Creates the database with the recovered tree, all of whose transactions count as announced.
-    pub fn new(parts: &ReplicaParts) -> Database {
+    pub(crate) fn new(parts: &ReplicaParts) -> Database {
         let last = parts.tree.borrow().last_zxid();
         let log_backlog = match parts.member {
             Some(_) => LogBacklog::of_member(parts.behind_bytes),
@@ -87,68 +87,68 @@ impl Database {
     }
 
     /// Returns the tree, which a frontend on this executor shares.
-    pub fn tree(&self) -> &Rc<RefCell<Tree>> {
+    pub(crate) fn tree(&self) -> &Rc<RefCell<Tree>> {
         &self.tree
     }
 
     /// Returns the settings with which writes are checked.
-    pub fn settings(&self) -> &PrepSettings {
+    pub(crate) fn settings(&self) -> &PrepSettings {
         &self.settings
     }
 
     /// Returns the limit on the tree's memory that writes must keep.
-    pub fn data_limit_bytes(&self) -> Option<u64> {
+    pub(crate) fn data_limit_bytes(&self) -> Option<u64> {
         self.shared.data_limit.for_next_write(&self.tree.borrow())
     }
 
     /// Returns the last transaction that a follower of this server may have committed early, or 0.
     #[inline]
-    pub fn reported(&self) -> Zxid {
+    pub(crate) fn reported(&self) -> Zxid {
         self.shared.durable_report.zxid()
     }
 
     /// Returns the most ephemerals that a session may have.
-    pub fn ephemerals_max(&self) -> u64 {
+    pub(crate) fn ephemerals_max(&self) -> u64 {
         self.shared.client_limits.ephemerals_max()
     }
 
     /// Returns the interface to the log role.
-    pub fn log(&self) -> &LogPort {
+    pub(crate) fn log(&self) -> &LogPort {
         &self.log
     }
 
     /// Returns the flags and counters that all executors share.
-    pub fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &Shared {
         &self.shared
     }
 
     /// Returns the state that is shared with the task that writes snapshots.
-    pub fn snapshots(&self) -> &Rc<SnapshotControl> {
+    pub(crate) fn snapshots(&self) -> &Rc<SnapshotControl> {
         &self.snapshots
     }
 
     /// Returns the notification that the replica has work that no event will trigger.
-    pub fn backlog(&self) -> &Rc<Notify> {
+    pub(crate) fn backlog(&self) -> &Rc<Notify> {
         &self.backlog
     }
 
     /// Returns the transactions that are not announced yet, oldest first.
-    pub fn outstanding(&self) -> &VecDeque<Committed> {
+    pub(crate) fn outstanding(&self) -> &VecDeque<Committed> {
         &self.outstanding
     }
 
     /// Returns the last zxid that was prepared here or received from the leader.
-    pub fn prepared(&self) -> Zxid {
+    pub(crate) fn prepared(&self) -> Zxid {
         self.prepared
     }
 
     /// Returns the last zxid that may be announced.
-    pub fn committed(&self) -> Zxid {
+    pub(crate) fn committed(&self) -> Zxid {
         self.committed
     }
 
     /// Returns the last zxid that was announced to the frontends.
-    pub fn announced(&self) -> Zxid {
+    pub(crate) fn announced(&self) -> Zxid {
         self.announced
     }
 
@@ -158,7 +158,7 @@ impl Database {
     }
 
     /// Describes how far each stage has come, for the thread dump.
-    pub fn progress(&self) -> String {
+    pub(crate) fn progress(&self) -> String {
         let Database {
             prepared,
             durable,
@@ -195,7 +195,7 @@ impl Database {
     /// A log on another executor may have become full since it last reported. A write is then ordered anyway, and waits
     /// at the log.
     #[inline]
-    pub fn room(&self) -> LogRoom {
+    pub(crate) fn room(&self) -> LogRoom {
         match self.log.room() {
             LogRoom::Out => LogRoom::Out,
             _ if self.space_wait.is_some() => LogRoom::Out,
@@ -212,13 +212,13 @@ impl Database {
 
     /// Whether too many bytes wait for a sync. The bound is a quarter of the log's own, so that requests already
     /// received always fit. It does not apply while the other members commit without this log.
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.log_backlog.is_behind() && !(self.committed > self.durable && self.may_lag())
     }
 
     /// Whether a member's next entries may wait in memory until its log takes them. A frozen disk then delays no write
     /// that the other members can commit.
-    pub fn may_lag(&self) -> bool {
+    pub(crate) fn may_lag(&self) -> bool {
         self.log_backlog.may_grow() && !self.snapshots.space.is_short.get() && !self.is_log_backlog_too_large()
     }
 
@@ -242,7 +242,7 @@ impl Database {
 
     /// Queues a transaction until it commits, and charges the work of preparing or decoding it.
     #[inline]
-    pub fn push(&mut self, committed: Committed) {
+    pub(crate) fn push(&mut self, committed: Committed) {
         work::charge(committed.work_units());
         self.prepared = committed.txn.zxid;
         self.outstanding.push_back(committed);
@@ -256,13 +256,13 @@ impl Database {
     }
 
     /// Counts an entry that was given to the log.
-    pub fn on_logged(&mut self, entry_len: usize) {
+    pub(crate) fn on_logged(&mut self, entry_len: usize) {
         self.log_backlog.on_logged(entry_len);
         self.snapshots.count(1, entry_len as u64);
     }
 
     /// Records that the log has synced the entries up to `upto`, which have a total size of `synced_bytes`.
-    pub fn on_synced(&mut self, upto: Zxid, synced_bytes: u64) {
+    pub(crate) fn on_synced(&mut self, upto: Zxid, synced_bytes: u64) {
         self.log_backlog.on_synced(synced_bytes);
         self.durable = self.durable.max(upto);
     }
@@ -279,13 +279,13 @@ impl Database {
     }
 
     /// Allows the transactions up to `upto` to be announced.
-    pub fn commit(&mut self, upto: Zxid) {
+    pub(crate) fn commit(&mut self, upto: Zxid) {
         self.committed = self.committed.max(upto);
     }
 
     /// Whether a transaction is committed but not yet announced.
     #[inline]
-    pub fn has_committed(&self) -> bool {
+    pub(crate) fn has_committed(&self) -> bool {
         let next = self.outstanding.front();
         next.is_some_and(|next| next.txn.zxid <= self.committed)
     }
@@ -328,7 +328,7 @@ impl Database {
 
     /// Applies a transaction and returns true, unless a frontend shares the tree.
     #[inline]
-    pub fn apply(&mut self, committed: &Committed) -> bool {
+    pub(crate) fn apply(&mut self, committed: &Committed) -> bool {
         let Some(effects) = &mut self.effects else { return false };
         work::charge(committed.work_units());
         self.tree
@@ -339,7 +339,7 @@ impl Database {
     }
 
     /// Sets `/zookeeper/config`, unless a frontend shares the tree.
-    pub fn set_config(&self, version: Zxid, text: &str, time_ms: i64) {
+    pub(crate) fn set_config(&self, version: Zxid, text: &str, time_ms: i64) {
         if self.effects.is_some() {
             self.tree.borrow_mut().set_config(text, version, time_ms);
         }
@@ -362,7 +362,7 @@ impl Database {
     }
 
     /// Drops the outstanding transactions that the log no longer has. `kept` is its last one.
-    pub fn on_truncated(&mut self, kept: Zxid) {
+    pub(crate) fn on_truncated(&mut self, kept: Zxid) {
         // The leader may send the same zxids again, and a snapshot must then wait for them again.
         self.snapshots.set_durable(kept);
         assert!(
@@ -384,7 +384,7 @@ impl Database {
     }
 
     /// Whether the tree is empty, because its replacement has not arrived yet.
-    pub fn is_tree_discarded(&self) -> bool {
+    pub(crate) fn is_tree_discarded(&self) -> bool {
         self.is_tree_discarded
     }
 
@@ -439,7 +439,7 @@ impl Database {
     }
 
     /// Asserts this type's invariant. Only the simulator calls this.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         assert!(
             self.tree.borrow().last_zxid() <= self.announced,
             "only announced transactions are applied"

@@ -30,7 +30,7 @@ const ERROR_INTERVAL_MS: i64 = 60_000;
 
 /// The comparison in progress.
 #[derive(Debug, Default)]
-pub struct DigestPoll {
+pub(crate) struct DigestPoll {
     /// When the leader's poll ends, or when a learner may report again.
     ends_at: Millis,
     /// On the leader: the reports of the running poll, including its own. Empty if there is none.
@@ -39,11 +39,11 @@ pub struct DigestPoll {
 }
 
 /// This member's tree differs from a quorum's.
-pub struct Diverged;
+pub(crate) struct Diverged;
 
 impl DigestPoll {
     /// Reports or investigates a difference from the leader's digest, and ends a poll that has no result.
-    pub fn on_tick(&mut self, member: &mut Member, own: DigestCheck) -> Result<(), Diverged> {
+    pub(crate) fn on_tick(&mut self, member: &mut Member, own: DigestCheck) -> Result<(), Diverged> {
         if member.clock() < self.ends_at {
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl DigestPoll {
     }
 
     /// Handles a learner's report. One with a difference starts a poll.
-    pub fn on_report(
+    pub(crate) fn on_report(
         &mut self,
         member: &mut Member,
         own: DigestCheck,
@@ -134,7 +134,7 @@ impl DigestPoll {
 }
 
 /// Sends a query or a report, if the peer compares digests.
-pub fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
+pub(crate) fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
     if member.connections.supports(link, Capabilities::COMPARES_DIGESTS) {
         member.connections.send(link, packet);
     }
@@ -146,7 +146,7 @@ pub fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
 /// Invariant: the stored differences describe the current trees. A report that was under way when the trees were
 /// replaced is ignored, so a member never gives up a new tree for the fault of an old one.
 #[derive(Debug, Default)]
-pub struct FrontendDigests {
+pub(crate) struct FrontendDigests {
     /// The last difference of each frontend that has reported one, by its index.
     differences: BTreeMap<u16, u64>,
     /// The number of times that the frontends have been told to discard or replace their trees. A report carries the
@@ -156,7 +156,7 @@ pub struct FrontendDigests {
 
 impl FrontendDigests {
     /// Stores a frontend's report, unless it describes an earlier tree.
-    pub fn on_report(&mut self, report: DigestDifference) {
+    pub(crate) fn on_report(&mut self, report: DigestDifference) {
         if report.tree_replacements == self.tree_replacements {
             self.differences.insert(report.frontend, report.difference);
         }

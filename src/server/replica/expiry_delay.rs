@@ -23,7 +23,7 @@ pub(crate) const SOURCE_LAG_MAX_MS: i64 = 30_000;
 
 /// When each source last reported. A source counts from its first report on.
 #[derive(Default)]
-pub struct ExpiryDelay {
+pub(crate) struct ExpiryDelay {
     frontends: Vec<Option<Millis>>,
     link: Option<Millis>,
     /// The time up to which all sources have been heard.
@@ -64,7 +64,7 @@ impl ExpiryDelay {
     }
 
     /// Returns the time up to which sessions may be expired. That is `now`, or the start of a stall that has not ended.
-    pub fn horizon(&self, now: Millis) -> Millis {
+    pub(crate) fn horizon(&self, now: Millis) -> Millis {
         match self.heard_upto {
             Some(heard_upto) if now.ms_since(heard_upto) > GAP_MAX_MS => heard_upto,
             _ => now,

@@ -13,7 +13,7 @@ use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend};
 use crate::monitor;
 
 /// The mailboxes, by the index of their frontend.
-pub struct Frontends {
+pub(crate) struct Frontends {
     outlets: Vec<Outlet<ToFrontend>>,
     /// The announced transactions that have not been posted yet. They are posted as one message.
     gathered: RefCell<Vec<Committed>>,
@@ -21,7 +21,7 @@ pub struct Frontends {
 
 impl Frontends {
     /// Wraps the mailboxes, which must be in the order of the frontends.
-    pub fn new(outlets: Vec<Outlet<ToFrontend>>) -> Frontends {
+    pub(crate) fn new(outlets: Vec<Outlet<ToFrontend>>) -> Frontends {
         Frontends {
             outlets,
             gathered: RefCell::default(),
@@ -42,7 +42,7 @@ impl Frontends {
 
     /// Adds an announced transaction to the next message for all frontends.
     #[inline]
-    pub fn gather(&self, committed: Committed) {
+    pub(crate) fn gather(&self, committed: Committed) {
         self.gathered.borrow_mut().push(committed);
     }
 
@@ -58,7 +58,7 @@ impl Frontends {
     }
 
     /// Posts a message to one frontend, after the gathered transactions.
-    pub fn post(&self, frontend: u16, message: ToFrontend) {
+    pub(crate) fn post(&self, frontend: u16, message: ToFrontend) {
         self.post_gathered();
         self.outlets[usize::from(frontend)].post(message);
     }
@@ -72,7 +72,7 @@ impl Frontends {
     }
 
     /// Answers a request with an error.
-    pub fn refuse(&self, reply_to: ReplyTo, code: Code) {
+    pub(crate) fn refuse(&self, reply_to: ReplyTo, code: Code) {
         let ReplyTo { origin, request_id } = reply_to;
         self.post(origin.frontend, ToFrontend::Refused(origin.conn, request_id, code));
     }
@@ -84,7 +84,7 @@ impl Frontends {
     }
 
     /// Closes a connection without a reply.
-    pub fn disconnect(&self, origin: ClientConn) {
+    pub(crate) fn disconnect(&self, origin: ClientConn) {
         self.post(origin.frontend, ToFrontend::Disconnect(origin.conn));
     }
 

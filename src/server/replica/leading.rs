@@ -49,7 +49,7 @@ const JAVA_WARNING_INTERVAL_MS: i64 = 60_000;
 const PATH_SHOWN_MAX: usize = 200;
 
 /// The state of a server that orders writes.
-pub struct Sequencer {
+pub(crate) struct Sequencer {
     prep: Prep,
     /// The write that is partly prepared. Nothing else is ordered until it is complete.
     unfinished: Option<Box<SlicedWrite>>,
@@ -65,7 +65,7 @@ pub struct Sequencer {
 
 impl Sequencer {
     /// Starts from the tree. Every session gets its full timeout again.
-    pub fn new(db: &Database, tick_ms: i64, now: Millis) -> Sequencer {
+    pub(crate) fn new(db: &Database, tick_ms: i64, now: Millis) -> Sequencer {
         let mut tracker = SessionTracker::new(tick_ms);
         let settings = db.settings().clone();
         for (session, timeout_ms) in db.tree().borrow().sessions() {
@@ -90,12 +90,12 @@ impl Sequencer {
     }
 
     /// Keeps a stall of this server from counting toward the timeouts of its sessions.
-    pub fn on_stall(&mut self, stall: Stall) {
+    pub(crate) fn on_stall(&mut self, stall: Stall) {
         self.tracker.on_stall(stall);
     }
 
     /// Returns the timeouts and states of all global sessions.
-    pub fn tracker(&self) -> &SessionTracker {
+    pub(crate) fn tracker(&self) -> &SessionTracker {
         &self.tracker
     }
 
@@ -106,12 +106,12 @@ impl Sequencer {
     }
 
     /// Whether expired sessions wait to be closed.
-    pub fn has_expired(&self) -> bool {
+    pub(crate) fn has_expired(&self) -> bool {
         !self.expired.is_empty()
     }
 
     /// Forgets the prepared changes that have been applied to the tree, and returns their number.
-    pub fn on_applied(&mut self, upto: Zxid) -> u64 {
+    pub(crate) fn on_applied(&mut self, upto: Zxid) -> u64 {
         self.unanswered.on_applied(upto);
         self.prep.applied(upto)
     }
@@ -122,13 +122,13 @@ impl Sequencer {
     }
 
     /// Stops tracking a session whose close has been committed.
-    pub fn on_closed(&mut self, session: SessionId) {
+    pub(crate) fn on_closed(&mut self, session: SessionId) {
         self.tracker.remove(session);
     }
 }
 
 /// The sender of a request being ordered, and where to reply.
-pub struct RequestSource<'a> {
+pub(crate) struct RequestSource<'a> {
     /// `None` unless a client of this server waits for the result.
     pub reply_to: Option<ReplyTo>,
     pub session: SessionId,
@@ -152,7 +152,7 @@ impl RequestSource<'_> {
 }
 
 /// The handler of a server that orders writes.
-pub struct Leading<'a> {
+pub(crate) struct Leading<'a> {
     pub sequencer: &'a mut Sequencer,
     pub sessions: &'a mut Sessions,
     pub frontends: &'a Frontends,
@@ -166,7 +166,7 @@ pub struct Leading<'a> {
 
 impl Leading<'_> {
     /// Handles a write, a close or a closed connection of a client of this server.
-    pub fn handle(&mut self, message: ToReplica) {
+    pub(crate) fn handle(&mut self, message: ToReplica) {
         match message {
             ToReplica::Write(write) => self.on_write(write),
             ToReplica::Close {
@@ -238,7 +238,7 @@ impl Leading<'_> {
     }
 
     /// Turns a request into the next transaction.
-    pub fn order(&mut self, request: &Request<'_>, source: &RequestSource<'_>) {
+    pub(crate) fn order(&mut self, request: &Request<'_>, source: &RequestSource<'_>) {
         // Only a recursive delete consumes steps, and `sliced.rs` orders those.
         let mut steps = 0;
         let is_ordered = self.order_slice(request, source, self.now.wall, &mut steps);
@@ -373,17 +373,17 @@ impl Leading<'_> {
     }
 
     /// Restarts the timeout of an open session.
-    pub fn touch(&mut self, session: SessionId) {
+    pub(crate) fn touch(&mut self, session: SessionId) {
         self.sequencer.tracker.touch(session, self.now.monotonic);
     }
 
     /// Gives an open session a new timeout. Returns false if it is closing or gone.
-    pub fn renew(&mut self, session: SessionId, timeout_ms: i32) -> bool {
+    pub(crate) fn renew(&mut self, session: SessionId, timeout_ms: i32) -> bool {
         self.sequencer.tracker.renew(session, timeout_ms, self.now.monotonic)
     }
 
     /// Ends the sessions that have timed out by `horizon`, if the log has room.
-    pub fn expire(&mut self, horizon: Millis) {
+    pub(crate) fn expire(&mut self, horizon: Millis) {
         let mut due = Vec::new();
         if self.may_log() {
             self.sequencer.tracker.expire(horizon, &mut due);
@@ -393,7 +393,7 @@ impl Leading<'_> {
     }
 
     /// Ends a session as if it had timed out.
-    pub fn end_session(&mut self, session: SessionId) {
+    pub(crate) fn end_session(&mut self, session: SessionId) {
         if self.session_state(session) == SessionState::Open {
             self.sequencer.tracker.set_closing(session);
             self.end_sessions(&[session]);
@@ -401,7 +401,7 @@ impl Leading<'_> {
     }
 
     /// Closes one slice of the expired sessions.
-    pub fn close_expired(&mut self) {
+    pub(crate) fn close_expired(&mut self) {
         let slice = Slice::begin();
         while self.sequencer.has_expired() && self.may_order() && !slice.is_used_up() {
             let session = self
@@ -418,7 +418,7 @@ impl Leading<'_> {
 
     /// Deletes a container or TTL node that `sweep` has found, if it is still due. If the server cannot order a write
     /// now, a later sweep finds the node again.
-    pub fn delete_container(&mut self, path: &str, sweep: &ReaperSweep) {
+    pub(crate) fn delete_container(&mut self, path: &str, sweep: &ReaperSweep) {
         if self.may_order() && sweep.is_still_due(&self.db.tree().borrow(), &self.sequencer.prep, path) {
             let source = RequestSource::by_server(SessionId::NONE);
             self.order(&Request::DeleteContainer { path }, &source);

@@ -26,7 +26,7 @@ use crate::mailbox::messages::{NewSession, ReplyTo, ToReplica, Write};
 const SYNC_ROOT: &[u8] = b"\0\0\0\x01/";
 
 /// The handler of a follower or an observer.
-pub struct Learning<'a> {
+pub(crate) struct Learning<'a> {
     pub revalidations: &'a mut Revalidations,
     pub clients: &'a mut Clients,
     pub member: &'a mut Member,
@@ -34,7 +34,7 @@ pub struct Learning<'a> {
 
 impl Learning<'_> {
     /// Handles a write, a close, a sync or a closed connection.
-    pub fn handle(&mut self, message: ToReplica) {
+    pub(crate) fn handle(&mut self, message: ToReplica) {
         match message {
             ToReplica::Write(Write { reply_to, session, .. }) | ToReplica::Close { reply_to, session, .. }
                 if !self.clients.sessions.is_owner(session, reply_to.origin) =>
@@ -83,7 +83,7 @@ impl Learning<'_> {
     }
 
     /// Asks the leader to create a session. `reply_to` is the handshake to answer, unless the session was local.
-    pub fn create_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
+    pub(crate) fn create_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
         let now = self.member.clock_read_at().monotonic;
         self.clients
             .sessions
@@ -98,12 +98,12 @@ impl Learning<'_> {
     }
 
     /// Asks the leader to close a session. ZooKeeper accepts that from any member, and treats it like an expiry.
-    pub fn end_session(&mut self, session: SessionId) {
+    pub(crate) fn end_session(&mut self, session: SessionId) {
         self.send(session, Xid::new(0), OpCode::CloseSession, Bytes::new(), None);
     }
 
     /// Sends a sync that belongs to no session.
-    pub fn sync(&mut self, waiter: SyncWaiter) {
+    pub(crate) fn sync(&mut self, waiter: SyncWaiter) {
         self.member.send_to_leader(&root_sync());
         self.clients.syncs.forwarded.push_back(waiter);
     }

@@ -5,7 +5,7 @@
 const LAG_FACTOR: u64 = 4;
 
 /// The entries that were given to the log since startup.
-pub struct LogBacklog {
+pub(crate) struct LogBacklog {
     /// The total size of all of them, and of those that the log has synced.
     logged_bytes: u64,
     synced_bytes: u64,
@@ -16,7 +16,7 @@ pub struct LogBacklog {
 
 impl LogBacklog {
     /// Creates the backlog of a standalone server, which is behind above `behind_bytes`.
-    pub fn standalone(behind_bytes: u64) -> LogBacklog {
+    pub(crate) fn standalone(behind_bytes: u64) -> LogBacklog {
         LogBacklog {
             logged_bytes: 0,
             synced_bytes: 0,
@@ -26,7 +26,7 @@ impl LogBacklog {
     }
 
     /// Like [`standalone`](LogBacklog::standalone), for a member of an ensemble.
-    pub fn of_member(behind_bytes: u64) -> LogBacklog {
+    pub(crate) fn of_member(behind_bytes: u64) -> LogBacklog {
         LogBacklog {
             lag_max_bytes: LAG_FACTOR * behind_bytes,
             ..LogBacklog::standalone(behind_bytes)
@@ -44,22 +44,22 @@ impl LogBacklog {
     }
 
     /// Whether so many bytes are unsynced that writes should wait, if they need this log.
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.unsynced_bytes() > self.behind_bytes
     }
 
     /// Whether a member may buffer further entries.
-    pub fn may_grow(&self) -> bool {
+    pub(crate) fn may_grow(&self) -> bool {
         self.unsynced_bytes() < self.lag_max_bytes
     }
 
     /// Counts an entry that was given to the log.
-    pub fn on_logged(&mut self, entry_len: usize) {
+    pub(crate) fn on_logged(&mut self, entry_len: usize) {
         self.logged_bytes += entry_len as u64;
     }
 
     /// Records the total size of the entries that the log has synced.
-    pub fn on_synced(&mut self, synced_bytes: u64) {
+    pub(crate) fn on_synced(&mut self, synced_bytes: u64) {
         assert!(
             synced_bytes <= self.logged_bytes,
             "more bytes are durable than were written"

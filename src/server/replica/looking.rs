@@ -51,7 +51,7 @@ pub(super) const WITHHELD_MAX_BYTES: u64 = 64 << 20;
 
 /// The state of a member that neither leads nor follows.
 #[derive(Default)]
-pub struct Looking {
+pub(crate) struct Looking {
     /// The epoch in which clients were last served.
     served_epoch: Epoch,
     /// Whether client requests are held for a handover.
@@ -66,7 +66,7 @@ pub struct Looking {
 
 /// What a member knows between joining an active leader and the start of its term.
 #[derive(Clone, Copy, Debug)]
-pub struct Joined {
+pub(crate) struct Joined {
     /// The zxid that the member must apply before the term begins.
     pub committed: Zxid,
     /// Whether the leader is already handing over.
@@ -77,7 +77,7 @@ pub struct Joined {
 
 /// The sync with which a member learns which of its forwarded requests the same leader has ordered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Barrier {
+pub(crate) enum Barrier {
     /// The leader has not answered yet.
     Sent,
     /// The leader has ordered none of them after this transaction.
@@ -86,7 +86,7 @@ pub enum Barrier {
 
 /// The state of a member whose clients wait for the next leader.
 #[derive(Debug)]
-pub struct Suspension {
+pub(crate) struct Suspension {
     /// The last transaction that was known to be committed when the leader was lost.
     committed: Zxid,
     /// The last transaction that Zab has delivered since then, but that may not be applied yet.
@@ -109,7 +109,7 @@ struct Deadline {
 
 impl Looking {
     /// Returns the state at the end of a term.
-    pub fn after(served_epoch: Epoch, is_paused: bool) -> Looking {
+    pub(crate) fn after(served_epoch: Epoch, is_paused: bool) -> Looking {
         Looking {
             served_epoch,
             is_paused,
@@ -118,12 +118,12 @@ impl Looking {
     }
 
     /// Whether client requests are held for a handover.
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.is_paused
     }
 
     /// Whether read-only clients are served.
-    pub fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.is_read_only
     }
 
@@ -133,7 +133,7 @@ impl Looking {
     }
 
     /// Returns the conditions of the next term, once this member has joined an active leader.
-    pub fn joined(&self) -> Option<Joined> {
+    pub(crate) fn joined(&self) -> Option<Joined> {
         self.joined
     }
 
@@ -151,7 +151,7 @@ impl Looking {
     }
 
     /// Handles the leader's answer to a sync, which between terms can only be the barrier.
-    pub fn on_synced(&mut self, last: Zxid) {
+    pub(crate) fn on_synced(&mut self, last: Zxid) {
         if let Some(joined) = &mut self.joined
             && joined.barrier == Some(Barrier::Sent)
         {
@@ -165,7 +165,7 @@ impl Looking {
     }
 
     /// Whether clients wait for the next leader.
-    pub fn is_suspended(&self) -> bool {
+    pub(crate) fn is_suspended(&self) -> bool {
         self.suspension.is_some()
     }
 
@@ -196,7 +196,7 @@ impl Looking {
 
 impl Suspension {
     /// Handles a message that a frontend sent before it stopped reading, or a connection that has closed.
-    pub fn hold(&mut self, message: ToReplica, clients: &mut Clients) {
+    pub(crate) fn hold(&mut self, message: ToReplica, clients: &mut Clients) {
         match message {
             ToReplica::Open { reply_to, .. } => clients.frontends.disconnect(reply_to.origin),
             ToReplica::Resume(request) => clients.frontends.disconnect(request.origin),
@@ -207,7 +207,7 @@ impl Suspension {
 }
 
 /// The handler of a member that waits for its next term.
-pub struct Waiting<'a> {
+pub(crate) struct Waiting<'a> {
     pub looking: &'a mut Looking,
     pub clients: &'a mut Clients,
     pub db: &'a mut Database,
@@ -216,7 +216,7 @@ pub struct Waiting<'a> {
 
 impl Waiting<'_> {
     /// Makes the clients wait, because this member has lost its leader.
-    pub fn suspend(&mut self, now: Millis) {
+    pub(crate) fn suspend(&mut self, now: Millis) {
         self.looking.is_paused = false;
         if self.looking.is_suspended() {
             return;
@@ -270,7 +270,7 @@ impl Waiting<'_> {
     ///
     /// While a member catches up, they are part of the new leader's history but not always committed. Waiting clients
     /// must not see them before the leader is active.
-    pub fn deliver(&mut self, upto: Zxid) {
+    pub(crate) fn deliver(&mut self, upto: Zxid) {
         let Looking {
             suspension: Some(suspension),
             joined: None,
@@ -287,7 +287,7 @@ impl Waiting<'_> {
     }
 
     /// Called before the log is truncated after `last`.
-    pub fn on_truncation(&mut self, last: Zxid) {
+    pub(crate) fn on_truncation(&mut self, last: Zxid) {
         if let Some(suspension) = &mut self.looking.suspension {
             suspension.withheld = suspension.withheld.min(last);
         }
@@ -299,7 +299,7 @@ impl Waiting<'_> {
 
     /// Called when this member has joined an active leader, which has committed everything up to `committed`. Sends the
     /// barrier if one is needed.
-    pub fn join(&mut self, committed: Zxid) {
+    pub(crate) fn join(&mut self, committed: Zxid) {
         self.check_epoch();
         let is_same_leader = self.accepted_epoch() == self.looking.served_epoch;
         if is_same_leader && !self.member.leader_continues_sessions() {
@@ -323,12 +323,12 @@ impl Waiting<'_> {
     }
 
     /// Called when the joined leader, if any, is gone before this member's term has begun.
-    pub fn leave(&mut self) {
+    pub(crate) fn leave(&mut self) {
         self.looking.joined = None;
     }
 
     /// Called when the joined leader starts a handover.
-    pub fn pause(&mut self) {
+    pub(crate) fn pause(&mut self) {
         Probe::SuspensionEndsForHandover.reach_if(self.looking.is_suspended());
         self.abandon("the new leader is already handing over");
         self.looking.is_paused = true;
@@ -338,7 +338,7 @@ impl Waiting<'_> {
     }
 
     /// Closes the connections that have waited too long, so that their clients can try another member in time.
-    pub fn expire(&mut self, now: Millis) {
+    pub(crate) fn expire(&mut self, now: Millis) {
         let Some(suspension) = &mut self.looking.suspension else {
             return;
         };
@@ -371,7 +371,7 @@ impl Waiting<'_> {
     }
 
     /// Closes all client connections, if they are suspended.
-    pub fn abandon(&mut self, reason: &str) {
+    pub(crate) fn abandon(&mut self, reason: &str) {
         if self.looking.is_suspended() {
             let sessions = self.clients.sessions.len();
             tracing::info!(sessions, reason, "closing the connections of the waiting clients");

@@ -28,7 +28,7 @@ use crate::mailbox::messages::{ClientConn, Committed, NewSession, ReplyTo, ToFro
 const UNREACHABLE_ROUND: u64 = u64::MAX;
 
 /// The handler of clients' requests.
-pub struct Requests<'a> {
+pub(crate) struct Requests<'a> {
     pub state: &'a mut ReplicaState,
     pub clients: &'a mut Clients,
     pub db: &'a mut Database,
@@ -41,7 +41,7 @@ pub struct Requests<'a> {
 impl Requests<'_> {
     /// Returns the handler of a standalone server or a leader.
     #[inline]
-    pub fn leading(&mut self) -> Option<Leading<'_>> {
+    pub(crate) fn leading(&mut self) -> Option<Leading<'_>> {
         let is_paused = self.state.is_paused();
         let sequencer = self.state.sequencer_mut()?;
         Some(Leading {
@@ -78,7 +78,7 @@ impl Requests<'_> {
 
     /// Handles a request, or holds it until the log has room or there is a new leader.
     #[inline]
-    pub fn handle(&mut self, message: ToReplica) {
+    pub(crate) fn handle(&mut self, message: ToReplica) {
         if let ReplicaState::Looking(looking) = self.state
             && let Some(suspension) = looking.suspension()
         {
@@ -103,7 +103,7 @@ impl Requests<'_> {
     }
 
     /// Restarts the timeout of `session`. Has no effect if it is closing or gone.
-    pub fn touch(&mut self, session: SessionId) {
+    pub(crate) fn touch(&mut self, session: SessionId) {
         if self.clients.sessions.is_local(session) {
             let tracker = self.clients.sessions.locals_mut().tracker_mut();
             tracker.touch(session, self.now.monotonic);
@@ -115,7 +115,7 @@ impl Requests<'_> {
     }
 
     /// Ends a session as if it had expired.
-    pub fn end_session(&mut self, session: SessionId) {
+    pub(crate) fn end_session(&mut self, session: SessionId) {
         if self.clients.sessions.is_local(session) {
             self.clients.sessions.end_local(session);
         } else if let Some(mut leading) = self.leading() {
@@ -127,7 +127,7 @@ impl Requests<'_> {
 
     /// Orders or forwards the transaction that creates a session. `reply_to` is the handshake to answer, or `None` if
     /// a local session becomes global.
-    pub fn create_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
+    pub(crate) fn create_session(&mut self, session: SessionId, terms: NewSession, reply_to: Option<ReplyTo>) {
         Probe::LocalSessionUpgraded.reach_if(reply_to.is_none());
         if let Some(mut leading) = self.leading() {
             leading.create_own_session(session, terms, reply_to);
@@ -137,7 +137,7 @@ impl Requests<'_> {
     }
 
     /// Starts a sync. A leader adds it to a confirmation round, and a learner forwards it.
-    pub fn sync(&mut self, waiter: SyncWaiter) {
+    pub(crate) fn sync(&mut self, waiter: SyncWaiter) {
         let Some(member) = &mut self.member else {
             return self.complete_sync(waiter);
         };
@@ -174,7 +174,7 @@ impl Requests<'_> {
 
     /// Handles the leader's reply to the oldest forwarded sync. All transactions committed before it have been
     /// received.
-    pub fn on_synced(&mut self) {
+    pub(crate) fn on_synced(&mut self) {
         self.on_synced_after(self.db.committed());
     }
 

@@ -24,7 +24,7 @@ use reports::{Report, Reports};
 
 /// The owner of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Owner {
+pub(crate) enum Owner {
     /// A client connection on this server.
     Here(ClientConn),
     /// A learner of this leader.
@@ -35,13 +35,13 @@ pub enum Owner {
 
 /// A learner, and the link on which it is or was connected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LearnerLink {
+pub(crate) struct LearnerLink {
     pub sid: Sid,
     pub link: LinkId,
 }
 
 /// The owners of sessions, and what a learner reports about its own to the leader.
-pub struct Sessions {
+pub(crate) struct Sessions {
     frontends: Rc<Frontends>,
     owners: HashMap<SessionId, Owner>,
     /// The handshakes that wait for a transaction, in the order of the awaited zxids.
@@ -62,7 +62,7 @@ struct DelayedHandshake {
 
 impl Sessions {
     /// Creates the state without any owners. `first` is the id of the first new session.
-    pub fn new(frontends: Rc<Frontends>, first: SessionId, locals: LocalSessionSet) -> Sessions {
+    pub(crate) fn new(frontends: Rc<Frontends>, first: SessionId, locals: LocalSessionSet) -> Sessions {
         Sessions {
             frontends,
             owners: HashMap::default(),
@@ -75,27 +75,27 @@ impl Sessions {
     }
 
     /// Returns the number of sessions that have an owner.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.owners.len()
     }
 
     /// Whether no session has an owner.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.owners.is_empty()
     }
 
     /// Returns the owner of a session, if this server knows one.
-    pub fn owner(&self, session: SessionId) -> Option<Owner> {
+    pub(crate) fn owner(&self, session: SessionId) -> Option<Owner> {
         self.owners.get(&session).copied()
     }
 
     /// Whether `origin` owns the session. A held request can outlive its connection's ownership.
-    pub fn is_owner(&self, session: SessionId, origin: ClientConn) -> bool {
+    pub(crate) fn is_owner(&self, session: SessionId, origin: ClientConn) -> bool {
         self.owner(session) == Some(Owner::Here(origin))
     }
 
     /// Returns a new session id, which `origin` owns. The top byte is this member's id, so members do not collide.
-    pub fn create(&mut self, origin: ClientConn) -> SessionId {
+    pub(crate) fn create(&mut self, origin: ClientConn) -> SessionId {
         let session = SessionId::new(self.next_id);
         self.next_id = self.next_id.wrapping_add(1);
         self.transfer(session, Owner::Here(origin));
@@ -103,13 +103,13 @@ impl Sessions {
     }
 
     /// Whether this process has created the session.
-    pub fn has_created(&self, session: SessionId) -> bool {
+    pub(crate) fn has_created(&self, session: SessionId) -> bool {
         (self.first_id..self.next_id).contains(&session.to_i64())
     }
 
     /// Gives a session to `owner`, and returns the previous owner. If the previous owner is another learner, the caller
     /// must dismiss it.
-    pub fn transfer(&mut self, session: SessionId, owner: Owner) -> Option<Owner> {
+    pub(crate) fn transfer(&mut self, session: SessionId, owner: Owner) -> Option<Owner> {
         let previous = self.owners.insert(session, owner);
         if previous != Some(owner)
             && let Some(Owner::Here(origin)) = previous
@@ -121,7 +121,7 @@ impl Sessions {
 
     /// Returns whether `learner` owns the session. It becomes the owner if the session has none in this term yet, or if
     /// it has owned the session on an earlier link.
-    pub fn claim(&mut self, session: SessionId, learner: LearnerLink) -> bool {
+    pub(crate) fn claim(&mut self, session: SessionId, learner: LearnerLink) -> bool {
         match self.owners.entry(session).or_insert(Owner::There(learner)) {
             Owner::There(owner) if owner.sid == learner.sid => {
                 owner.link = learner.link;
@@ -132,7 +132,7 @@ impl Sessions {
     }
 
     /// Completes a handshake now.
-    pub fn grant(&self, session: SessionId, origin: ClientConn) {
+    pub(crate) fn grant(&self, session: SessionId, origin: ClientConn) {
         assert!(self.is_owner(session, origin), "a session is granted only to its owner");
         let granted = ToFrontend::SessionGranted(origin.conn, session);
         self.frontends.post(origin.frontend, granted);
@@ -164,7 +164,7 @@ impl Sessions {
 
     /// Completes the handshakes that wait for the transactions up to `announced`.
     #[inline]
-    pub fn on_announced(&mut self, announced: Zxid) {
+    pub(crate) fn on_announced(&mut self, announced: Zxid) {
         while let Some(handshake) = self.handshakes.pop_front_if(|first| first.awaited <= announced) {
             let DelayedHandshake { session, origin, .. } = handshake;
             if self.is_owner(session, origin) {
@@ -176,7 +176,7 @@ impl Sessions {
     }
 
     /// Handles a closed connection. Its session stays open, and another local connection may own it by now.
-    pub fn release(&mut self, session: SessionId, origin: ClientConn) {
+    pub(crate) fn release(&mut self, session: SessionId, origin: ClientConn) {
         if self.is_owner(session, origin) {
             self.remove(session);
         }
@@ -206,14 +206,14 @@ impl Sessions {
 
     /// Closes the local connection that owns `session`. Its requests that are not ordered or forwarded yet are
     /// rejected.
-    pub fn evict(&mut self, session: SessionId) {
+    pub(crate) fn evict(&mut self, session: SessionId) {
         if let Some(Owner::Here(origin)) = self.remove(session) {
             self.frontends.disconnect(origin);
         }
     }
 
     /// Forgets a session that a transaction has closed.
-    pub fn on_closed(&mut self, session: SessionId, now: Millis) {
+    pub(crate) fn on_closed(&mut self, session: SessionId, now: Millis) {
         self.remove(session);
         self.locals.record_closed(session, now);
     }
@@ -230,7 +230,7 @@ impl Sessions {
     }
 
     /// Returns the sessions that have an owner, in order.
-    pub fn owned(&self) -> Vec<SessionId> {
+    pub(crate) fn owned(&self) -> Vec<SessionId> {
         let mut sessions: Vec<_> = self.owners.keys().copied().collect();
         sessions.sort_unstable_by_key(|session| session.to_i64());
         sessions
@@ -262,7 +262,7 @@ impl Sessions {
 
     /// Whether `session` is a local session of this server.
     #[inline]
-    pub fn is_local(&self, session: SessionId) -> bool {
+    pub(crate) fn is_local(&self, session: SessionId) -> bool {
         !self.locals.tracker().is_empty() && self.locals.tracker().state(session) == SessionState::Open
     }
 
@@ -283,7 +283,7 @@ impl Sessions {
     }
 
     /// Asserts the invariants for a bounded number of the sessions. `tracker` is set if this server orders writes.
-    pub fn check(&self, tracker: Option<&SessionTracker>) {
+    pub(crate) fn check(&self, tracker: Option<&SessionTracker>) {
         assert!(
             tracker.is_none() || self.reports.is_empty(),
             "a leader tracks its clients itself"

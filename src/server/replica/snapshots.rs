@@ -67,7 +67,7 @@ pub(crate) fn len_estimate(tree: &Tree) -> u64 {
 
 /// Why a snapshot was not written.
 #[derive(Debug, thiserror::Error)]
-pub enum WriteError {
+pub(crate) enum WriteError {
     /// The file could not be written.
     #[error(transparent)]
     File(#[from] SnapshotError),
@@ -77,7 +77,7 @@ pub enum WriteError {
 }
 
 /// How the writing of a snapshot has ended, if not with an error.
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The file is durable.
     Complete(SnapshotHead),
     /// The file was discarded. The reason may no longer hold by now.
@@ -86,7 +86,7 @@ pub enum Outcome {
 
 /// Why snapshot work must stop.
 #[derive(Clone, Copy)]
-pub enum Interruption {
+pub(crate) enum Interruption {
     /// A learner needs the tree for a transfer.
     Transfer,
     /// The tree or its files are about to be replaced.
@@ -177,7 +177,7 @@ pub(crate) struct SpaceNeeds {
 
 impl SpaceNeeds {
     /// Waits until old files have been removed to make room for the next snapshot.
-    pub async fn check(&self) {
+    pub(crate) async fn check(&self) {
         self.is_check_due.set(true);
         self.check_due.notify();
         while self.is_check_due.get() {
@@ -459,7 +459,7 @@ impl Drop for SnapshotGuard<'_> {
 ///
 /// # Errors
 /// See [`WriteError`]. The tree's snapshot is cancelled.
-pub async fn write<D: Disk>(
+pub(crate) async fn write<D: Disk>(
     disk: D,
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
@@ -561,7 +561,7 @@ async fn write_items<D: Disk>(
 }
 
 /// Removes all but the newest `kept` snapshots in `dir`, and tells the log to purge what only they needed.
-pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, guard: &SnapshotGuard<'_>) {
+pub(crate) async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, guard: &SnapshotGuard<'_>) {
     // List the directory each time, because the log role may have removed snapshots or switched to another directory.
     let purged = match Snapshots::open(disk, dir).await {
         Ok(mut snapshots) => snapshots.purge(kept).await.map_err(|error| with_cause(&error)),

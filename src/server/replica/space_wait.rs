@@ -13,7 +13,7 @@ const SYNCS_MAX: usize = 1 << 16;
 
 /// The start of a wait for space.
 #[derive(Clone, Copy, Debug)]
-pub struct SpaceWait {
+pub(crate) struct SpaceWait {
     /// On the monotonic clock.
     since: Millis,
     /// The replica's total of logged bytes at that time.
@@ -22,7 +22,7 @@ pub struct SpaceWait {
 
 impl SpaceWait {
     /// Begins a wait.
-    pub fn new(logged_bytes: u64, now: Millis) -> SpaceWait {
+    pub(crate) fn new(logged_bytes: u64, now: Millis) -> SpaceWait {
         SpaceWait {
             since: now,
             logged_bytes,
@@ -30,7 +30,7 @@ impl SpaceWait {
     }
 
     /// Returns whether a leader may keep waiting, given its total of logged bytes and its unanswered syncs.
-    pub fn may_continue(self, logged_bytes: u64, syncs: usize) -> bool {
+    pub(crate) fn may_continue(self, logged_bytes: u64, syncs: usize) -> bool {
         logged_bytes.saturating_sub(self.logged_bytes) <= PROPOSED_BYTES_MAX && syncs <= SYNCS_MAX
     }
 

@@ -13,7 +13,7 @@ use super::looking::Looking;
 use super::sessions::pending::{Fences, Revalidations};
 
 /// The replica's state. A member is a leader or a learner only once it has applied the history of its term.
-pub enum ReplicaState {
+pub(crate) enum ReplicaState {
     /// A server that is not part of an ensemble. It never changes its state.
     Standalone(Sequencer),
     /// A member between two terms.
@@ -25,7 +25,7 @@ pub enum ReplicaState {
 }
 
 /// The state that both a leader and a learner have.
-pub struct Term {
+pub(crate) struct Term {
     pub epoch: Epoch,
     /// Whether client requests are held, because the leader is handing over.
     pub is_paused: bool,
@@ -36,14 +36,14 @@ pub struct Term {
 
 impl ReplicaState {
     /// Ends the term, if there is one, and returns its state.
-    pub fn end_term(&mut self) -> Option<ReplicaState> {
+    pub(crate) fn end_term(&mut self) -> Option<ReplicaState> {
         let term = self.term()?;
         let looking = Looking::after(term.epoch, term.is_paused);
         Some(std::mem::replace(self, ReplicaState::Looking(looking)))
     }
 
     /// Returns the current term of a leader or a learner.
-    pub fn term(&mut self) -> Option<&mut Term> {
+    pub(crate) fn term(&mut self) -> Option<&mut Term> {
         if let ReplicaState::Leader(term, ..) | ReplicaState::Learner(term, _) = self {
             Some(term)
         } else {
@@ -78,17 +78,17 @@ impl ReplicaState {
     }
 
     /// Whether this server orders writes.
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.sequencer().is_some()
     }
 
     /// Whether this server is standalone, or in sync with a leader.
-    pub fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         !matches!(self, ReplicaState::Looking(_))
     }
 
     /// Whether this member has no leader, and serves read-only clients.
-    pub fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         matches!(self, ReplicaState::Looking(looking) if looking.is_read_only())
     }
 
@@ -104,7 +104,7 @@ impl ReplicaState {
     }
 
     /// Whether client requests are held because of a handover.
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         match self {
             ReplicaState::Standalone(_) => false,
             ReplicaState::Looking(looking) => looking.is_paused(),
@@ -136,14 +136,14 @@ impl ReplicaState {
     }
 
     /// Called when the tree has the transactions up to `upto`.
-    pub fn on_applied(&mut self, upto: Zxid, metrics: &mut Metrics) {
+    pub(crate) fn on_applied(&mut self, upto: Zxid, metrics: &mut Metrics) {
         if let ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) = self {
             metrics.count(Counter::ChangesRemoved, sequencer.on_applied(upto));
         }
     }
 
     /// Checks that the longer-lived data fits this state. Only the simulator calls this.
-    pub fn check(&self, clients: &Clients, db: &Database) {
+    pub(crate) fn check(&self, clients: &Clients, db: &Database) {
         db.check();
         clients.sessions.check(self.sequencer().map(Sequencer::tracker));
         match self {

@@ -58,7 +58,7 @@ use election_port::ElectionPort;
 use passwords::Passwords;
 use receiving::IncomingSnapshot;
 use sending::Progress;
-pub use state::ZabState;
+pub(crate) use state::ZabState;
 
 /// How long a snapshot transfer may make no progress, on both sides.
 ///
@@ -67,7 +67,7 @@ pub use state::ZabState;
 const SNAPSHOT_STALL_MAX_MS: i64 = 10_000;
 
 /// The handler of a member's events. An action may concern any part of the replica.
-pub struct ZabHandler<'a> {
+pub(crate) struct ZabHandler<'a> {
     pub zab: &'a mut ZabState,
     pub member: &'a mut Member,
     pub state: &'a mut ReplicaState,
@@ -80,7 +80,7 @@ pub struct ZabHandler<'a> {
 
 impl ZabHandler<'_> {
     /// Executes the queued actions.
-    pub fn run_actions(&mut self) {
+    pub(crate) fn run_actions(&mut self) {
         while let Some(action) = self.member.next_action() {
             let may_commit = matches!(action, Action::Deliver { .. } | Action::SetServing(_));
             self.run_action(action);
@@ -91,7 +91,7 @@ impl ZabHandler<'_> {
     }
 
     /// Runs the member's timers.
-    pub fn on_tick(&mut self) {
+    pub(crate) fn on_tick(&mut self) {
         let now = self.now.monotonic;
         self.zab.shared.observations.count_replica_tick();
         self.advance_clock();
@@ -176,7 +176,7 @@ impl ZabHandler<'_> {
     }
 
     /// Returns this member's part of a status query.
-    pub fn status(&mut self, command: FourLetterCommand) -> EnsembleStatus {
+    pub(crate) fn status(&mut self, command: FourLetterCommand) -> EnsembleStatus {
         let pending_syncs = self.clients.syncs.len();
         let status = self.zab.stats.status(self.member, pending_syncs, self.now.monotonic);
         if command == FourLetterCommand::Mntr {
@@ -188,7 +188,7 @@ impl ZabHandler<'_> {
     }
 
     /// Stops serving at the next tick, and reloads the tree from disk.
-    pub fn reload_corrupt_tree(&mut self) {
+    pub(crate) fn reload_corrupt_tree(&mut self) {
         let error = WriteError::CorruptTree;
         tracing::error!("{error}: this member stops serving, and reloads its state from disk. Test this host's memory");
         self.member.input(|peer, _, _| peer.request_reload());
@@ -197,7 +197,7 @@ impl ZabHandler<'_> {
     }
 
     /// Marks this member's data as damaged, so that it stops serving and fetches the state from a leader.
-    pub fn replace_diverged_tree(&mut self) {
+    pub(crate) fn replace_diverged_tree(&mut self) {
         tracing::error!(
             "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
         );

@@ -16,7 +16,7 @@ const SNAPSHOT_HEADER_LEN: usize = 16;
 const JKS_MAGIC_LEN: usize = 4;
 
 /// Writes the corpora of the protocols between members, of ZooKeeper's files, and of TLS.
-pub fn write_seeds() {
+pub(crate) fn write_seeds() {
     write("fuzz_quorum", &quorum());
     write("fuzz_election", &elections());
     write("fuzz_config_text", &ensemble_configs());

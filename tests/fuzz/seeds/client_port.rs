@@ -26,7 +26,7 @@ const CHECK_CLOSED: u8 = 4;
 const SECOND_MEMBER: u8 = 0x80;
 
 /// Writes the corpora of requests, handshakes and the proxy.
-pub fn write_seeds() {
+pub(crate) fn write_seeds() {
     let requests: Vec<Vec<u8>> = requests().iter().map(request_seed).collect();
     write("fuzz_request", &requests);
     write("fuzz_frame", &frames(&requests));

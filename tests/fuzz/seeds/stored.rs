@@ -12,7 +12,7 @@ use storage::{Disk, MemDisk, Register};
 use crate::write;
 
 /// Writes the corpora of log segments, snapshots and small files.
-pub fn write_seeds() {
+pub(crate) fn write_seeds() {
     let segment = segment();
     write("fuzz_segment", &[&segment[..], &segment[BATCHES_AT as usize..]]);
     write("fuzz_record", &[records()]);

@@ -48,7 +48,7 @@ const PAGE_REQUESTS: [&str; 4] = [
 ];
 
 /// Writes the corpora of all text formats, and the dictionary.
-pub fn write_seeds() {
+pub(crate) fn write_seeds() {
     write("fuzz_zoo_cfg", &zoo_cfgs());
     write("fuzz_quota_text", &quotas());
     write("fuzz_proxy_config", &[PROXY_CONFIG]);

@@ -13,13 +13,13 @@ use crate::files::Segment;
 
 /// The durable writes to segments that the running process has in flight.
 #[derive(Default)]
-pub struct LogWrites {
+pub(crate) struct LogWrites {
     in_flight: Vec<LogWrite>,
 }
 
 /// A durable write to a segment.
 #[derive(Clone, PartialEq, Eq)]
-pub struct LogWrite {
+pub(crate) struct LogWrite {
     /// The segment.
     pub path: PathBuf,
     /// The offsets of the blocks that it covers.
@@ -35,7 +35,7 @@ impl LogWrites {
     ///
     /// # Panics
     /// If it must wait for another write to the same log.
-    pub fn on_started(&mut self, write: LogWrite) {
+    pub(crate) fn on_started(&mut self, write: LogWrite) {
         let is_same_log = |other: &&LogWrite| other.path.parent() == write.path.parent();
         for earlier in self.in_flight.iter().filter(is_same_log) {
             if let Some(conflict) = write.conflict_with(earlier) {
@@ -46,7 +46,7 @@ impl LogWrites {
     }
 
     /// Records that a write has succeeded or failed.
-    pub fn on_ended(&mut self, write: &LogWrite) {
+    pub(crate) fn on_ended(&mut self, write: &LogWrite) {
         if let Some(position) = self.in_flight.iter().position(|other| other == write) {
             self.in_flight.remove(position);
         }
@@ -73,7 +73,7 @@ impl LogWrite {
 }
 
 /// Returns whether writing `blocks` at `offset` adds a batch to the segment at `path`. Recovery only repeats batches.
-pub fn is_append(disk: &MemDisk, path: &Path, blocks: &[u8], offset: u64) -> bool {
+pub(crate) fn is_append(disk: &MemDisk, path: &Path, blocks: &[u8], offset: u64) -> bool {
     let bytes = disk.bytes(path).unwrap_or_default();
     Segment::open(&bytes).is_none_or(|segment| segment.is_extended_by(blocks, offset as usize))
 }
@@ -83,7 +83,7 @@ pub fn is_append(disk: &MemDisk, path: &Path, blocks: &[u8], offset: u64) -> boo
 /// # Panics
 /// If a power failure would leave a batch with records after that block. It would continue the log if the records
 /// before it were logged again.
-pub fn check_no_stale_batch(disk: &MemDisk, path: &Path, offset: u64) {
+pub(crate) fn check_no_stale_batch(disk: &MemDisk, path: &Path, offset: u64) {
     disk.visit_durable(|durable_path, bytes| {
         if durable_path == path
             && let Some(segment) = Segment::open(bytes)

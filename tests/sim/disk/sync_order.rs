@@ -13,7 +13,7 @@ const STATE_FILES: [&str; 3] = ["epochs", "identity", "committed-members.tmp"];
 
 /// The changes to one disk that have not been synced.
 #[derive(Default)]
-pub struct SyncOrder {
+pub(crate) struct SyncOrder {
     /// The files that the running process has written since it last synced them.
     unsynced_files: BTreeSet<PathBuf>,
     /// The names that a rename has created since their directory was last synced.
@@ -34,7 +34,7 @@ impl SimDisk {
 
 impl SyncOrder {
     /// Records the start of a write.
-    pub fn on_write(&mut self, path: &Path, kind: FileKind) {
+    pub(crate) fn on_write(&mut self, path: &Path, kind: FileKind) {
         // A segment is renamed only when its contents are no longer needed.
         if kind != FileKind::Segment {
             self.unsynced_files.insert(path.to_owned());
@@ -45,7 +45,7 @@ impl SyncOrder {
     ///
     /// # Panics
     /// If a power failure could undo its name.
-    pub fn check_next_segment(&self, path: &Path) {
+    pub(crate) fn check_next_segment(&self, path: &Path) {
         assert!(
             !self.unsynced_names.contains(path),
             "durability: {} is written before its directory is synced",
@@ -54,12 +54,12 @@ impl SyncOrder {
     }
 
     /// Records a successful sync of a file.
-    pub fn on_synced(&mut self, path: &Path) {
+    pub(crate) fn on_synced(&mut self, path: &Path) {
         self.unsynced_files.remove(path);
     }
 
     /// Records a failed sync of a file.
-    pub fn on_failed_sync(&mut self, path: &Path) {
+    pub(crate) fn on_failed_sync(&mut self, path: &Path) {
         let is_state_file = STATE_FILES.iter().any(|name| path.ends_with(name));
         self.has_failed_fatally |= is_state_file || FileKind::of(path) == FileKind::Segment;
     }
@@ -68,7 +68,7 @@ impl SyncOrder {
     ///
     /// # Panics
     /// If the contents of the file are not durable, or a power failure could leave a segment with two names.
-    pub fn on_renamed(&mut self, from: &Path, to: &Path) {
+    pub(crate) fn on_renamed(&mut self, from: &Path, to: &Path) {
         if from.parent() != to.parent() {
             return;
         }
@@ -93,17 +93,17 @@ impl SyncOrder {
     }
 
     /// Records that a sync of a directory starts.
-    pub fn on_dir_sync_started(&mut self, dir: &Path) {
+    pub(crate) fn on_dir_sync_started(&mut self, dir: &Path) {
         self.published.retain(|path| path.parent() != Some(dir));
     }
 
     /// Records a successful sync of a directory.
-    pub fn on_dir_synced(&mut self, dir: &Path) {
+    pub(crate) fn on_dir_synced(&mut self, dir: &Path) {
         self.unsynced_names.retain(|path| path.parent() != Some(dir));
     }
 
     /// Forgets the files of a process that has died. Recovery may rewrite a segment before it syncs the directory.
-    pub fn on_process_death(&mut self) {
+    pub(crate) fn on_process_death(&mut self) {
         self.unsynced_files.clear();
         self.unsynced_names
             .retain(|path| FileKind::of(path) != FileKind::Segment);
@@ -114,7 +114,7 @@ impl SyncOrder {
     ///
     /// # Panics
     /// If one has given a file its final name, and has not started to sync that name.
-    pub fn check_published(&self) {
+    pub(crate) fn check_published(&self) {
         if let Some(path) = self.published.first() {
             panic!("durability: the name {} is not synced", path.display());
         }

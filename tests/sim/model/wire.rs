@@ -39,13 +39,13 @@ const FILTERS: [ListForm; 3] = [ListForm::All, ListForm::Persistent, ListForm::E
 
 /// The flags of a create request.
 mod create_flags {
-    pub const PERSISTENT: i32 = 0;
-    pub const EPHEMERAL: i32 = 1;
-    pub const PERSISTENT_SEQUENTIAL: i32 = 2;
-    pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
-    pub const CONTAINER: i32 = 4;
-    pub const TTL: i32 = 5;
-    pub const TTL_SEQUENTIAL: i32 = 6;
+    pub(crate) const PERSISTENT: i32 = 0;
+    pub(crate) const EPHEMERAL: i32 = 1;
+    pub(crate) const PERSISTENT_SEQUENTIAL: i32 = 2;
+    pub(crate) const EPHEMERAL_SEQUENTIAL: i32 = 3;
+    pub(crate) const CONTAINER: i32 = 4;
+    pub(crate) const TTL: i32 = 5;
+    pub(crate) const TTL_SEQUENTIAL: i32 = 6;
 }
 
 /// Returns the opcode of an operation.

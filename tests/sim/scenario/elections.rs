@@ -54,7 +54,7 @@ fn requests_survive_the_leader(settings: Settings<'_>) {
 }
 
 /// Sends a create, a sync, a get and two sets that both expect the first version.
-pub fn send_requests(session: &mut Session, path: &str) {
+pub(crate) fn send_requests(session: &mut Session, path: &str) {
     let child = format!("{path}/n");
     session.send(opcode::CREATE, &request::create(&child, None, EPHEMERAL | SEQUENTIAL));
     session.send(opcode::SYNC, &request::path(path));
@@ -64,7 +64,7 @@ pub fn send_requests(session: &mut Session, path: &str) {
 }
 
 /// Checks the replies and the events that [`send_requests`] has caused.
-pub fn assert_executed_once_in_order(session: &mut Session, path: &str) {
+pub(crate) fn assert_executed_once_in_order(session: &mut Session, path: &str) {
     let replies: [_; 5] = std::array::from_fn(|_| session.receive_reply().expect("the connection stays open"));
     assert!(replies.is_sorted_by_key(|reply| reply.xid));
     let [create, sync, get, set, stale_set] = &replies;

@@ -37,24 +37,24 @@ const BASE_LINES: [&str; 4] = [
     "4lw.commands.whitelist=*",
 ];
 /// `syncLimit` ticks, as [`BASE_LINES`] sets them.
-pub const SYNC_LIMIT: Micros = 10 * SECOND;
+pub(crate) const SYNC_LIMIT: Micros = 10 * SECOND;
 /// `initLimit` ticks, as [`BASE_LINES`] sets them.
-pub const INIT_LIMIT: Micros = 20 * SECOND;
+pub(crate) const INIT_LIMIT: Micros = 20 * SECOND;
 /// The shortest session timeout that the servers grant, which is two ticks.
-pub const SHORT_TIMEOUT_MS: i32 = 4000;
+pub(crate) const SHORT_TIMEOUT_MS: i32 = 4000;
 /// The line that lets a script create an ensemble with only a quorum of its voters.
-pub const QUORUM_BOOTSTRAP: &str = "ringkeeper.bootstrapNeedsAll=false";
+pub(crate) const QUORUM_BOOTSTRAP: &str = "ringkeeper.bootstrapNeedsAll=false";
 /// The size of a log segment, unless requests are large.
 const SEGMENT_KIB: u32 = 64;
 /// With large requests, a segment has room for this many of the largest.
 const REQUESTS_PER_SEGMENT: usize = 8;
 
 /// A test client's session on a simulated connection.
-pub type Session = support::client::Session<SimStream>;
+pub(crate) type Session = support::client::Session<SimStream>;
 
 /// What a scenario changes in the default configuration.
 #[derive(Clone, Copy, Default)]
-pub struct Settings<'a> {
+pub(crate) struct Settings<'a> {
     /// Lines for every `zoo.cfg`.
     pub lines: &'a [&'a str],
     /// The leader priority of each server.
@@ -76,7 +76,7 @@ pub struct Settings<'a> {
 
 impl<'a> Settings<'a> {
     /// Returns the default configuration with these lines.
-    pub fn with(lines: &'a [&'a str]) -> Settings<'a> {
+    pub(crate) fn with(lines: &'a [&'a str]) -> Settings<'a> {
         Settings {
             lines,
             ..Settings::default()
@@ -85,14 +85,14 @@ impl<'a> Settings<'a> {
 }
 
 /// Simulated servers. A single one is standalone, unless its lines say otherwise.
-pub struct SimEnsemble {
+pub(crate) struct SimEnsemble {
     run: Rc<RefCell<Run>>,
     /// For each server that is not to run, the fault that keeps it down.
     down: Vec<Option<ActiveFault>>,
 }
 
 /// A fault that lasts until it is passed to [`SimEnsemble::lift`].
-pub struct ActiveFault {
+pub(crate) struct ActiveFault {
     /// The fault's index in the world's plan.
     index: usize,
 }
@@ -100,14 +100,14 @@ pub struct ActiveFault {
 /// Starting and stopping.
 impl SimEnsemble {
     /// Starts all servers, and waits until they serve.
-    pub fn start(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
+    pub(crate) fn start(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
         let mut ensemble = SimEnsemble::prepare(seed, voters, settings);
         ensemble.restart(&ensemble.all());
         ensemble
     }
 
     /// Creates servers that are not running.
-    pub fn prepare(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
+    pub(crate) fn prepare(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
         log_capture::install();
         let setup = setup(&mut Random::new(seed.number), voters, settings);
         let servers = setup.servers;
@@ -135,17 +135,17 @@ impl SimEnsemble {
     }
 
     /// Returns all servers.
-    pub fn all(&self) -> Vec<NodeId> {
+    pub(crate) fn all(&self) -> Vec<NodeId> {
         (0..self.down.len()).collect()
     }
 
     /// Returns all servers but these.
-    pub fn all_but(&self, excluded: &[NodeId]) -> Vec<NodeId> {
+    pub(crate) fn all_but(&self, excluded: &[NodeId]) -> Vec<NodeId> {
         (0..self.down.len()).filter(|node| !excluded.contains(node)).collect()
     }
 
     /// Starts servers, without waiting for them.
-    pub fn spawn(&mut self, nodes: &[NodeId]) {
+    pub(crate) fn spawn(&mut self, nodes: &[NodeId]) {
         for node in nodes {
             let fault = self.down[*node].take().expect("the server is not running");
             self.lift(fault);
@@ -153,13 +153,13 @@ impl SimEnsemble {
     }
 
     /// Starts servers, and waits until they serve.
-    pub fn restart(&mut self, nodes: &[NodeId]) {
+    pub(crate) fn restart(&mut self, nodes: &[NodeId]) {
         self.spawn(nodes);
         self.wait_until_serving(nodes);
     }
 
     /// Kills those of the servers that are running, as with `kill -9`.
-    pub fn kill(&mut self, nodes: &[NodeId]) {
+    pub(crate) fn kill(&mut self, nodes: &[NodeId]) {
         for &node in nodes {
             if self.down[node].is_none() {
                 self.down[node] = Some(self.crash(node, Crash::Process));
@@ -168,7 +168,7 @@ impl SimEnsemble {
     }
 
     /// Kills servers, and gives them empty disks.
-    pub fn wipe(&mut self, nodes: &[NodeId]) {
+    pub(crate) fn wipe(&mut self, nodes: &[NodeId]) {
         self.kill(nodes);
         for &node in nodes {
             let crash = self.crash(node, Crash::Wiped);
@@ -177,13 +177,13 @@ impl SimEnsemble {
     }
 
     /// Sends SIGTERM to a server, and waits until it has exited without an error.
-    pub fn terminate(&mut self, node: NodeId) {
+    pub(crate) fn terminate(&mut self, node: NodeId) {
         self.inject(Fault::Stop { node });
         assert_eq!(self.wait_for_exit(node), STOPPED);
     }
 
     /// Waits until a server exits, and returns why it did.
-    pub fn wait_for_exit(&mut self, node: NodeId) -> String {
+    pub(crate) fn wait_for_exit(&mut self, node: NodeId) -> String {
         self.wait_for("exit", |servers| servers[node].exit.is_some());
         self.kill(&[node]);
 
@@ -192,25 +192,25 @@ impl SimEnsemble {
     }
 
     /// Runs an operator's command on the data of a stopped server.
-    pub fn run_command(&mut self, node: NodeId, command: Remedy) {
+    pub(crate) fn run_command(&mut self, node: NodeId, command: Remedy) {
         self.run.borrow_mut().world.plan_remedy(node, command);
         self.spawn(&[node]);
         assert_eq!(self.wait_for_exit(node), format!("{command:?} is done"));
     }
 
     /// Replaces all files of a stopped server.
-    pub fn replace_files(&self, node: NodeId, files: MemDisk) {
+    pub(crate) fn replace_files(&self, node: NodeId, files: MemDisk) {
         self.run.borrow_mut().world.replace_files(node, files);
     }
 
     /// Adds a line to the configuration, for the servers that start from now on.
-    pub fn add_config_line(&self, line: &str) {
+    pub(crate) fn add_config_line(&self, line: &str) {
         self.run.borrow_mut().world.setup_mut().deployment.set(line);
     }
 
     /// Lets servers restart with the member list that they have saved. A removed server instead gets the list in
     /// effect, with its own line added.
-    pub fn keep_saved_lists(&self) {
+    pub(crate) fn keep_saved_lists(&self) {
         let mut run = self.run.borrow_mut();
         let operator = run.world.setup_mut().operator.as_ref();
         let mut operator = operator.expect("there are joiners").borrow_mut();
@@ -219,7 +219,7 @@ impl SimEnsemble {
     }
 
     /// Adds the line `joining` to the list that a stopped server has saved.
-    pub fn edit_saved_list(&self, node: NodeId, joining: &str) {
+    pub(crate) fn edit_saved_list(&self, node: NodeId, joining: &str) {
         let mut run = self.run.borrow_mut();
         let operator = run.world.setup_mut().operator.as_ref();
         let mut operator = operator.expect("there are joiners").borrow_mut();
@@ -227,18 +227,18 @@ impl SimEnsemble {
     }
 
     /// Changes the size of log segments, for the servers that start from now on.
-    pub fn set_segment_kib(&self, segment_kib: u32) {
+    pub(crate) fn set_segment_kib(&self, segment_kib: u32) {
         self.run.borrow_mut().world.setup_mut().deployment.segment_kib = segment_kib;
     }
 
     /// Changes the setup, for the servers that start from now on.
-    pub fn change_setup(&self, change: impl FnOnce(&mut Setup)) {
+    pub(crate) fn change_setup(&self, change: impl FnOnce(&mut Setup)) {
         change(self.run.borrow_mut().world.setup_mut());
     }
 
     /// Sets the simulated time that a unit of work takes, and how many times the size of a slice is halved. This
     /// applies to the servers that start from now on.
-    pub fn set_pace(&self, unit_cost: Micros, slice_halvings: u32) {
+    pub(crate) fn set_pace(&self, unit_cost: Micros, slice_halvings: u32) {
         let mut run = self.run.borrow_mut();
         let setup = run.world.setup_mut();
         setup.unit_cost = unit_cost;
@@ -246,12 +246,12 @@ impl SimEnsemble {
     }
 
     /// Switches the checks off, because the script is about to lose acknowledged writes or epochs.
-    pub fn allow_data_loss(&self) {
+    pub(crate) fn allow_data_loss(&self) {
         self.run.borrow_mut().observer.checker = None;
     }
 
     /// Switches the checks off, and also the comparison of digests for the servers that start from now on.
-    pub fn allow_different_trees(&self) {
+    pub(crate) fn allow_different_trees(&self) {
         self.allow_data_loss();
         self.run.borrow_mut().world.setup_mut().may_trees_differ = true;
     }
@@ -260,7 +260,7 @@ impl SimEnsemble {
 /// Faults.
 impl SimEnsemble {
     /// Begins a fault.
-    pub fn inject(&self, fault: Fault) -> ActiveFault {
+    pub(crate) fn inject(&self, fault: Fault) -> ActiveFault {
         let index = self.run.borrow_mut().world.begin_fault(fault);
         // Deliver the immediate effects of the fault.
         self.run_for(0);
@@ -268,19 +268,19 @@ impl SimEnsemble {
     }
 
     /// Ends a fault.
-    pub fn lift(&self, fault: ActiveFault) {
+    pub(crate) fn lift(&self, fault: ActiveFault) {
         self.run.borrow_mut().world.end_fault(fault.index);
     }
 
     /// Ends several faults, in order.
-    pub fn lift_all(&self, faults: impl IntoIterator<Item = ActiveFault>) {
+    pub(crate) fn lift_all(&self, faults: impl IntoIterator<Item = ActiveFault>) {
         for fault in faults {
             self.lift(fault);
         }
     }
 
     /// Crashes a server at once. It starts again when the fault ends.
-    pub fn crash(&self, node: NodeId, how: Crash) -> ActiveFault {
+    pub(crate) fn crash(&self, node: NodeId, how: Crash) -> ActiveFault {
         self.inject(Fault::Crash {
             node,
             how,
@@ -289,12 +289,12 @@ impl SimEnsemble {
     }
 
     /// Delays the packets from one server to another.
-    pub fn slow_link(&self, from: NodeId, to: NodeId, extra_us: Micros) -> ActiveFault {
+    pub(crate) fn slow_link(&self, from: NodeId, to: NodeId, extra_us: Micros) -> ActiveFault {
         self.inject(Fault::SlowLink { from, to, extra_us })
     }
 
     /// Cuts the links between two groups of servers.
-    pub fn partition(
+    pub(crate) fn partition(
         &self,
         left: impl IntoIterator<Item = NodeId>,
         right: impl IntoIterator<Item = NodeId>,
@@ -306,33 +306,33 @@ impl SimEnsemble {
     }
 
     /// Stops a process, as with SIGSTOP.
-    pub fn pause(&self, node: NodeId) -> ActiveFault {
+    pub(crate) fn pause(&self, node: NodeId) -> ActiveFault {
         self.inject(Fault::Pause { node })
     }
 
     /// Stops the threads of a server that have this role.
-    pub fn stall(&self, node: NodeId, role: &'static str) -> ActiveFault {
+    pub(crate) fn stall(&self, node: NodeId, role: &'static str) -> ActiveFault {
         self.inject(Fault::Stall { node, role })
     }
 
     /// Cuts a server off from the other servers. The script can still reach it.
-    pub fn isolate(&self, node: NodeId) -> ActiveFault {
+    pub(crate) fn isolate(&self, node: NodeId) -> ActiveFault {
         self.partition([node], self.all_but(&[node]))
     }
 
     /// Calls `inspect` with a server's files.
-    pub fn disk<T>(&self, node: NodeId, inspect: impl FnOnce(&MemDisk) -> T) -> T {
+    pub(crate) fn disk<T>(&self, node: NodeId, inspect: impl FnOnce(&MemDisk) -> T) -> T {
         self.run.borrow_mut().world.with_files(node, inspect)
     }
 
     /// Calls `change` with a server's files. The server may find them damaged afterwards.
-    pub fn damage(&self, node: NodeId, change: impl FnOnce(&MemDisk)) {
+    pub(crate) fn damage(&self, node: NodeId, change: impl FnOnce(&MemDisk)) {
         self.run.borrow_mut().world.setup_mut().damaged |= 1 << node;
         self.disk(node, change);
     }
 
     /// Returns a server's complete files whose names start with `prefix`, in order.
-    pub fn files(&self, node: NodeId, prefix: &str) -> Vec<PathBuf> {
+    pub(crate) fn files(&self, node: NodeId, prefix: &str) -> Vec<PathBuf> {
         let is_wanted = |name: &str| name.starts_with(prefix) && !name.ends_with(".tmp");
         let mut paths = self.disk(node, MemDisk::paths);
         paths.retain(|path| path.file_name().is_some_and(|name| is_wanted(&name.to_string_lossy())));
@@ -340,7 +340,7 @@ impl SimEnsemble {
     }
 
     /// Returns the first log segment that contains `text`, and the offset of `text` there.
-    pub fn find_in_log(&self, node: NodeId, text: &str) -> Option<(PathBuf, usize)> {
+    pub(crate) fn find_in_log(&self, node: NodeId, text: &str) -> Option<(PathBuf, usize)> {
         self.files(node, "segment.").into_iter().find_map(|path| {
             let bytes = self.disk(node, |disk| disk.bytes(&path))?;
             let offset = bytes.windows(text.len()).position(|window| window == text.as_bytes())?;
@@ -352,17 +352,17 @@ impl SimEnsemble {
 /// Time and state.
 impl SimEnsemble {
     /// Returns the simulated time.
-    pub fn now(&self) -> Micros {
+    pub(crate) fn now(&self) -> Micros {
         self.run.borrow().world.now()
     }
 
     /// Lets simulated time pass.
-    pub fn run_for(&self, time: Micros) {
+    pub(crate) fn run_for(&self, time: Micros) {
         self.run.borrow_mut().until(time, |_| false);
     }
 
     /// Runs until the servers' status fulfils a condition, and returns how long that took.
-    pub fn wait_for(&self, what: &str, condition: impl Fn(&[Status]) -> bool) -> Micros {
+    pub(crate) fn wait_for(&self, what: &str, condition: impl Fn(&[Status]) -> bool) -> Micros {
         let started_at = self.now();
         let is_fulfilled = |run: &Run| condition(&run.observer.servers);
         let is_reached = self.run.borrow_mut().until(WAIT_MAX, is_fulfilled);
@@ -371,17 +371,17 @@ impl SimEnsemble {
     }
 
     /// Waits until these servers serve, and returns how long that took.
-    pub fn wait_until_serving(&self, nodes: &[NodeId]) -> Micros {
+    pub(crate) fn wait_until_serving(&self, nodes: &[NodeId]) -> Micros {
         self.wait_for("service", |servers| nodes.iter().all(|node| servers[*node].is_serving))
     }
 
     /// Waits until one of these servers leads, and returns how long that took.
-    pub fn wait_for_leader_among(&self, nodes: &[NodeId]) -> Micros {
+    pub(crate) fn wait_for_leader_among(&self, nodes: &[NodeId]) -> Micros {
         self.wait_for("new leader", |servers| nodes.iter().any(|node| servers[*node].leads))
     }
 
     /// Waits until all running servers serve and exactly one leads, and returns that one.
-    pub fn wait_for_agreement(&self) -> NodeId {
+    pub(crate) fn wait_for_agreement(&self) -> NodeId {
         self.wait_for("agreement", |servers| {
             let is_settled = |node: NodeId| servers[node].is_serving || self.down[node].is_some();
             let leaders = servers.iter().filter(|status| status.leads).count();
@@ -391,23 +391,23 @@ impl SimEnsemble {
     }
 
     /// Waits for agreement among three voters, and returns the leader and then its followers.
-    pub fn roles(&self) -> [NodeId; 3] {
+    pub(crate) fn roles(&self) -> [NodeId; 3] {
         let leader = self.wait_for_agreement();
         [leader, (leader + 1) % 3, (leader + 2) % 3]
     }
 
     /// Returns what each server has reported.
-    pub fn status(&self) -> Vec<Status> {
+    pub(crate) fn status(&self) -> Vec<Status> {
         self.run.borrow().observer.servers.clone()
     }
 
     /// Returns the number of transactions that leaders have proposed.
-    pub fn proposals(&self) -> usize {
+    pub(crate) fn proposals(&self) -> usize {
         self.run.borrow().observer.proposals
     }
 
     /// Calls `inspect` with the tree of a running server.
-    pub fn tree<T>(&self, node: NodeId, inspect: impl FnOnce(&Tree) -> T) -> T {
+    pub(crate) fn tree<T>(&self, node: NodeId, inspect: impl FnOnce(&Tree) -> T) -> T {
         let run = self.run.borrow();
         let server = run.world.node(node).and_then(Process::server);
         let result = server.and_then(|server| server.inspect(inspect));
@@ -418,27 +418,27 @@ impl SimEnsemble {
 /// Clients.
 impl SimEnsemble {
     /// Connects to a port of a server.
-    pub fn stream(&self, node: NodeId, port: u16) -> SimStream {
+    pub(crate) fn stream(&self, node: NodeId, port: u16) -> SimStream {
         SimStream::connect(&self.run, node, port)
     }
 
     /// Connects to a server's client port.
-    pub fn connection(&self, node: NodeId) -> Connection<SimStream> {
+    pub(crate) fn connection(&self, node: NodeId) -> Connection<SimStream> {
         Connection::new(self.stream(node, CLIENT_PORT))
     }
 
     /// Sends a handshake on a new connection.
-    pub fn handshake(&self, node: NodeId, handshake: &Handshake) -> Result<Session, Received> {
+    pub(crate) fn handshake(&self, node: NodeId, handshake: &Handshake) -> Result<Session, Received> {
         Session::handshake_on(self.connection(node), handshake)
     }
 
     /// Opens a session with the longest timeout, once the server serves.
-    pub fn session(&self, node: NodeId) -> Session {
+    pub(crate) fn session(&self, node: NodeId) -> Session {
         self.session_with(node, &Handshake::default())
     }
 
     /// Opens a session with this timeout, once the server serves.
-    pub fn session_with_timeout(&self, node: NodeId, timeout_ms: i32) -> Session {
+    pub(crate) fn session_with_timeout(&self, node: NodeId, timeout_ms: i32) -> Session {
         let handshake = Handshake {
             timeout_ms,
             ..Handshake::default()
@@ -447,7 +447,7 @@ impl SimEnsemble {
     }
 
     /// Sends a handshake once the server serves, and its frontends know that.
-    pub fn session_with(&self, node: NodeId, handshake: &Handshake) -> Session {
+    pub(crate) fn session_with(&self, node: NodeId, handshake: &Handshake) -> Session {
         self.wait_until_serving(&[node]);
         self.run_for(10 * MILLI);
         self.handshake(node, handshake).expect("the server answers")
@@ -455,13 +455,13 @@ impl SimEnsemble {
 
     /// Creates a persistent znode in a new session, whose connection is closed afterwards.
     #[track_caller]
-    pub fn create(&self, node: NodeId, path: &str, data: &[u8]) {
+    pub(crate) fn create(&self, node: NodeId, path: &str, data: &[u8]) {
         let mut session = self.session(node);
         session.create(path, data, PERSISTENT).expect("the create succeeds");
     }
 
     /// Sends a four-letter command, and returns the response.
-    pub fn four_letter(&self, node: NodeId, command: &str) -> String {
+    pub(crate) fn four_letter(&self, node: NodeId, command: &str) -> String {
         let mut stream = self.stream(node, CLIENT_PORT);
         stream.write_all(command.as_bytes()).expect("a write cannot fail");
 
@@ -471,12 +471,12 @@ impl SimEnsemble {
     }
 
     /// Returns a value of `mntr`.
-    pub fn metric(&self, node: NodeId, name: &str) -> i64 {
+    pub(crate) fn metric(&self, node: NodeId, name: &str) -> i64 {
         value_of(&self.four_letter(node, "mntr"), name)
     }
 
     /// Returns whether a server has logged `text`. The run must have been started [with its log](Seed::with_log).
-    pub fn has_logged(&self, node: NodeId, text: &str) -> bool {
+    pub(crate) fn has_logged(&self, node: NodeId, text: &str) -> bool {
         let run = self.run.borrow();
         let name = format!(" n{node} ");
         let mut lines = run.world.trace().tail(usize::MAX);
@@ -485,7 +485,7 @@ impl SimEnsemble {
 
     /// Asserts that a server [has logged](SimEnsemble::has_logged) `text`.
     #[track_caller]
-    pub fn assert_logged(&self, node: NodeId, text: &str) {
+    pub(crate) fn assert_logged(&self, node: NodeId, text: &str) {
         assert!(self.has_logged(node, text), "n{node} has not logged {text:?}");
     }
 }

@@ -11,7 +11,7 @@ use sim::network::NodeId;
 use sim::schedule::SECOND;
 
 /// Overwrites the block of a stopped member's log that has the creation of `/kept`.
-pub fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
+pub(crate) fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
     let (segment, offset) = ensemble.find_in_log(node, "/kept").expect("the member has logged it");
     let block_start = offset - offset % BLOCK;
     let erase_block = |bytes: &mut Vec<u8>| bytes[block_start..][..BLOCK].fill(0);
@@ -19,7 +19,7 @@ pub fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
 }
 
 /// Deletes all segments of a stopped member.
-pub fn delete_log(ensemble: &SimEnsemble, node: NodeId) {
+pub(crate) fn delete_log(ensemble: &SimEnsemble, node: NodeId) {
     ensemble.damage(node, |disk| assert!(!Damage::DeletedLog.apply(disk).is_empty()));
 }
 
@@ -36,14 +36,14 @@ fn stopped_with_one_behind(seed: Seed, lines: &[&str]) -> SimEnsemble {
 }
 
 /// Asserts that every member serves `/kept`.
-pub fn assert_all_have_znode(ensemble: &SimEnsemble) {
+pub(crate) fn assert_all_have_znode(ensemble: &SimEnsemble) {
     for node in ensemble.all() {
         assert!(ensemble.session(node).exists("/kept", NO_WATCH).is_ok());
     }
 }
 
 /// Regression: the damaged member's lost data looked like an empty log, and the member voted with that log.
-pub fn forms_no_quorum_with_a_member_that_is_behind(damage: impl Fn(&mut SimEnsemble, NodeId)) {
+pub(crate) fn forms_no_quorum_with_a_member_that_is_behind(damage: impl Fn(&mut SimEnsemble, NodeId)) {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = stopped_with_one_behind(seed, &["readonlymode.enabled=true"]);
         damage(&mut ensemble, 0);

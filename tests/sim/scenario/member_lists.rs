@@ -18,7 +18,7 @@ use sim::schedule::{MILLI, SECOND};
 
 const ALLOWS_RECONFIG: &str = "reconfigEnabled=true";
 const SKIPS_ACL: &str = "skipACL=yes";
-pub const DYNAMIC: [&str; 2] = [ALLOWS_RECONFIG, SKIPS_ACL];
+pub(crate) const DYNAMIC: [&str; 2] = [ALLOWS_RECONFIG, SKIPS_ACL];
 const ALL: [NodeId; 5] = [0, 1, 2, 3, 4];
 const STORED_LIST_FILE: &str = "committed-members";
 
@@ -28,7 +28,7 @@ fn add_members(lines: &[String]) -> Vec<u8> {
 }
 
 /// Encodes a reconfig that removes the members with these ids, which are separated by commas.
-pub fn remove_members(ids: &str) -> Vec<u8> {
+pub(crate) fn remove_members(ids: &str) -> Vec<u8> {
     reconfig(None, Some(ids))
 }
 

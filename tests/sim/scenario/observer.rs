@@ -10,7 +10,7 @@ use sim::world::{Checker, WorldConfig};
 
 /// What a server has reported. The counts include its earlier processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
+pub(crate) struct Status {
     /// Whether it serves clients, other than in read-only mode.
     pub is_serving: bool,
     /// Whether it serves as the leader, or standalone.
@@ -28,7 +28,7 @@ pub struct Status {
 }
 
 /// The checker of a scenario.
-pub struct Observer {
+pub(crate) struct Observer {
     pub servers: Vec<Status>,
     /// The number of transactions that leaders have proposed.
     pub proposals: usize,
@@ -38,7 +38,7 @@ pub struct Observer {
 
 impl Observer {
     /// Creates the observer of servers that have reported nothing yet, with the checks switched on.
-    pub fn new(config: &WorldConfig<Setup>) -> Observer {
+    pub(crate) fn new(config: &WorldConfig<Setup>) -> Observer {
         Observer {
             servers: vec![Status::default(); config.setup.servers],
             proposals: 0,

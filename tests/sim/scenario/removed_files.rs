@@ -20,14 +20,14 @@ const SEEDS: u64 = 2;
 /// This many znodes fill one segment and part of the next.
 const ZNODES: usize = 30;
 static VALUE: [u8; 3000] = [7; 3000];
-pub const FEW_SNAPSHOTS: &str = "snapCount=100000";
-pub const MANY_SNAPSHOTS: &str = "snapCount=8";
-pub const NO_PURGING: &str = "autopurge.purgeInterval=0";
+pub(crate) const FEW_SNAPSHOTS: &str = "snapCount=100000";
+pub(crate) const MANY_SNAPSHOTS: &str = "snapCount=8";
+pub(crate) const NO_PURGING: &str = "autopurge.purgeInterval=0";
 const LOSS_FOUND: &str = "was removed or replaced";
 const SNAPSHOT_NEEDED: &str = "cannot be copied back";
 
 /// Creates [`ZNODES`] znodes whose paths start with `prefix`.
-pub fn fill(session: &mut Session, prefix: &str) {
+pub(crate) fn fill(session: &mut Session, prefix: &str) {
     for number in 0..ZNODES {
         let path = format!("{prefix}{number}");
         session.create(&path, &VALUE, PERSISTENT).expect("it serves");
@@ -35,7 +35,7 @@ pub fn fill(session: &mut Session, prefix: &str) {
 }
 
 /// Starts servers that may lose files, and [fills](fill) them with the prefix `/before`.
-pub fn start_filled(seed: Seed, voters: usize, lines: &[&str]) -> (SimEnsemble, Session) {
+pub(crate) fn start_filled(seed: Seed, voters: usize, lines: &[&str]) -> (SimEnsemble, Session) {
     let mut ensemble = SimEnsemble::prepare(seed.with_log(), voters, Settings::with(lines));
     ensemble.change_setup(|setup| setup.may_lose_files = true);
     ensemble.restart(&ensemble.all());
@@ -74,7 +74,7 @@ fn remove_version_2(ensemble: &SimEnsemble, node: NodeId) {
 }
 
 /// Checks that a server has what [`fill`] has created for each of the `prefixes`.
-pub fn assert_has_znodes(ensemble: &SimEnsemble, node: NodeId, prefixes: &[&str]) {
+pub(crate) fn assert_has_znodes(ensemble: &SimEnsemble, node: NodeId, prefixes: &[&str]) {
     let mut session = ensemble.session(node);
     for prefix in prefixes {
         for number in 0..ZNODES {
@@ -86,7 +86,7 @@ pub fn assert_has_znodes(ensemble: &SimEnsemble, node: NodeId, prefixes: &[&str]
 }
 
 /// Kills and restarts all servers, and checks that each [has the znodes](assert_has_znodes).
-pub fn assert_survives_kill(ensemble: &mut SimEnsemble, prefixes: &[&str]) {
+pub(crate) fn assert_survives_kill(ensemble: &mut SimEnsemble, prefixes: &[&str]) {
     let all = ensemble.all();
     ensemble.kill(&all);
     ensemble.restart(&all);

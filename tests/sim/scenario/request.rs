@@ -2,61 +2,61 @@
 
 use support::wire::{Writer, length};
 
-pub use sim::model::request::ANY_VERSION;
+pub(crate) use sim::model::request::ANY_VERSION;
 
 /// The flags of a create.
-pub const PERSISTENT: i32 = 0;
-pub const EPHEMERAL: i32 = 1;
-pub const SEQUENTIAL: i32 = 2;
+pub(crate) const PERSISTENT: i32 = 0;
+pub(crate) const EPHEMERAL: i32 = 1;
+pub(crate) const SEQUENTIAL: i32 = 2;
 
 /// Whether a read sets a watch.
-pub const WATCH: bool = true;
-pub const NO_WATCH: bool = false;
+pub(crate) const WATCH: bool = true;
+pub(crate) const NO_WATCH: bool = false;
 
 /// The mode of addWatch, numbered as on the wire.
 #[derive(Clone, Copy)]
-pub enum WatchMode {
+pub(crate) enum WatchMode {
     Persistent = 0,
     Recursive = 1,
 }
 
 /// Encodes a record that has only a path, such as a sync request.
-pub fn path(path: &str) -> Vec<u8> {
+pub(crate) fn path(path: &str) -> Vec<u8> {
     Writer::new().string(path).done()
 }
 
 /// Encodes an exists, a getData or a getChildren.
-pub fn read(path: &str, watch: bool) -> Vec<u8> {
+pub(crate) fn read(path: &str, watch: bool) -> Vec<u8> {
     Writer::new().string(path).byte(watch.into()).done()
 }
 
 /// Encodes a create with the open ACL.
-pub fn create(path: &str, data: Option<&[u8]>, flags: i32) -> Vec<u8> {
+pub(crate) fn create(path: &str, data: Option<&[u8]>, flags: i32) -> Vec<u8> {
     Writer::new().string(path).buffer(data).open_acl().int(flags).done()
 }
 
 /// Encodes a setData that applies to any version.
-pub fn set_data(path: &str, data: Option<&[u8]>) -> Vec<u8> {
+pub(crate) fn set_data(path: &str, data: Option<&[u8]>) -> Vec<u8> {
     set_data_at_version(path, data, ANY_VERSION)
 }
 
 /// Encodes a setData that fails unless the znode has this version.
-pub fn set_data_at_version(path: &str, data: Option<&[u8]>, version: i32) -> Vec<u8> {
+pub(crate) fn set_data_at_version(path: &str, data: Option<&[u8]>, version: i32) -> Vec<u8> {
     Writer::new().string(path).buffer(data).int(version).done()
 }
 
 /// Encodes a delete or a check that applies to any version.
-pub fn any_version(path: &str) -> Vec<u8> {
+pub(crate) fn any_version(path: &str) -> Vec<u8> {
     Writer::new().string(path).int(ANY_VERSION).done()
 }
 
 /// Encodes an addWatch, whose watch stays after its events.
-pub fn add_watch(path: &str, mode: WatchMode) -> Vec<u8> {
+pub(crate) fn add_watch(path: &str, mode: WatchMode) -> Vec<u8> {
     Writer::new().string(path).int(mode as i32).done()
 }
 
 /// Encodes a setWatches or a setWatches2 that asks for all changes. It has one list of paths for each kind of watch.
-pub fn set_watches(lists: &[&[String]]) -> Vec<u8> {
+pub(crate) fn set_watches(lists: &[&[String]]) -> Vec<u8> {
     let after_zxid = 0;
     let mut body = Writer::new().long(after_zxid);
     for paths in lists {

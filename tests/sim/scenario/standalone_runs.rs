@@ -11,7 +11,7 @@ use sim::schedule::{MILLI, SECOND};
 const OWN_WRITES: usize = 5;
 
 /// Starts a stopped member as a standalone server, calls `work`, and kills the server.
-pub fn run_standalone(ensemble: &mut SimEnsemble, node: NodeId, work: impl FnOnce(&SimEnsemble)) {
+pub(crate) fn run_standalone(ensemble: &mut SimEnsemble, node: NodeId, work: impl FnOnce(&SimEnsemble)) {
     // The checks would take the server for a second leader.
     ensemble.allow_data_loss();
     ensemble.damage(node, |_| ());

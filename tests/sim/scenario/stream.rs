@@ -14,10 +14,10 @@ use sim::stream::StreamId;
 use sim::world::{Context, World};
 
 /// How long a script waits for anything. Only a hang reaches it.
-pub const WAIT_MAX: Micros = 60 * SECOND;
+pub(crate) const WAIT_MAX: Micros = 60 * SECOND;
 
 /// The world of a scenario. Its last node carries the script's connections.
-pub struct Run {
+pub(crate) struct Run {
     pub world: World<Process>,
     pub observer: Observer,
 }
@@ -27,7 +27,7 @@ impl Run {
     ///
     /// # Panics
     /// If a check fails.
-    pub fn until(&mut self, time: Micros, is_reached: impl Fn(&Run) -> bool) -> bool {
+    pub(crate) fn until(&mut self, time: Micros, is_reached: impl Fn(&Run) -> bool) -> bool {
         let end = self.world.now() + time;
         // The first step runs no event, and only collects the reports of what the script has just done.
         let mut step_until = 0;
@@ -65,14 +65,14 @@ impl Run {
 }
 
 /// A connection to a server. Dropping it closes it.
-pub struct SimStream {
+pub(crate) struct SimStream {
     run: Rc<RefCell<Run>>,
     conn: StreamId,
 }
 
 impl SimStream {
     /// Connects to a port of a server. If that fails, the stream is at its end.
-    pub fn connect(run: &Rc<RefCell<Run>>, node: NodeId, port: u16) -> SimStream {
+    pub(crate) fn connect(run: &Rc<RefCell<Run>>, node: NodeId, port: u16) -> SimStream {
         let mut borrowed = run.borrow_mut();
         let conn = borrowed.act(|_, context| context.dial(node, port, SECOND));
         let is_decided = |endpoint: &Endpoint| endpoint.has_opened || endpoint.has_ended;

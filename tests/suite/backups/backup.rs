@@ -32,7 +32,7 @@ const EXTENDED_TYPES: &str = "zookeeper.extendedTypesEnabled";
 const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 
 /// Starts a server with extended node types and sessions that never expire. Returns the server and its admin address.
-pub fn start(kind: &Kind) -> (Server, SocketAddr) {
+pub(crate) fn start(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
     let settings = Settings::new()
         .property("zookeeper.admin.serverAddress", admin.ip())
@@ -49,12 +49,12 @@ fn dump(server: &Server) -> Dump {
 }
 
 /// Runs `backup` once, from the server with the admin address `admin` into `dir`.
-pub fn backup(admin: SocketAddr, dir: &Path) -> Finished {
+pub(crate) fn backup(admin: SocketAddr, dir: &Path) -> Finished {
     ringkeeper(&["backup", "--server", &admin.to_string()], Some(dir))
 }
 
 /// Returns the server's last zxid as `srvr` prints it, which is in hexadecimal with `0x`.
-pub fn zxid(server: &Server) -> String {
+pub(crate) fn zxid(server: &Server) -> String {
     let report = support::four_letter::ask(server.address(), "srvr").expect("the server serves");
     let zxid = report
         .lines()
@@ -64,7 +64,7 @@ pub fn zxid(server: &Server) -> String {
 }
 
 /// Returns every file and directory under `dir`, sorted.
-pub fn paths_below(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn paths_below(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();
     };
@@ -79,7 +79,7 @@ pub fn paths_below(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Restores the state at `at` into a new directory. `config_lines` are added to the zoo.cfg for that directory.
-pub fn restore_elsewhere(backups: &Path, at: &str, config_lines: &str) -> Finished {
+pub(crate) fn restore_elsewhere(backups: &Path, at: &str, config_lines: &str) -> Finished {
     let folder = TempDir::new().expect("a temporary directory can be made");
     let data = folder.path().join("data");
     let zoo_cfg = folder.path().join("zoo.cfg");
@@ -94,7 +94,7 @@ pub fn restore_elsewhere(backups: &Path, at: &str, config_lines: &str) -> Finish
 }
 
 /// Runs a `cli` command on a backup.
-pub fn cli_on_backup(backups: &Path, words: &str) -> Finished {
+pub(crate) fn cli_on_backup(backups: &Path, words: &str) -> Finished {
     let dir = backups.display().to_string();
     let mut arguments = vec!["cli", "--backup", &dir];
     arguments.extend(words.split(' '));
@@ -102,7 +102,7 @@ pub fn cli_on_backup(backups: &Path, words: &str) -> Finished {
 }
 
 /// Deletes the server's data, restores the backup's state at `at`, and returns the resulting tree.
-pub fn restore(server: &mut Server, backups: &Path, at: &str) -> Dump {
+pub(crate) fn restore(server: &mut Server, backups: &Path, at: &str) -> Dump {
     server.kill();
     fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
     let define = format!("-D{EXTENDED_TYPES}=true");
@@ -182,13 +182,13 @@ fn reached_zxid(finished: &Finished) -> String {
 }
 
 /// A `backup --follow` process, which is killed on drop.
-pub struct Following {
+pub(crate) struct Following {
     process: Child,
 }
 
 impl Following {
     /// Starts to follow `servers`, a comma-separated list of admin addresses, into `dir`.
-    pub fn start(servers: impl ToString, dir: &Path) -> Following {
+    pub(crate) fn start(servers: impl ToString, dir: &Path) -> Following {
         let mut command = Command::new(binary());
         command
             .args(["backup", "--follow", "--server", &servers.to_string()])
@@ -485,7 +485,7 @@ fn a_backup_is_private_whatever_the_umask() {
 ///
 /// The backup has no manifest, because an early build wrote it. `data` belongs to the server that was backed up.
 /// The backup has snapshots at 0x19, 0x70 and 0xba. Its logs start at 0x19, 0x5b and 0xaf, and the last ends at 0x105.
-pub fn unpack_saved_backup(dir: &Path) -> PathBuf {
+pub(crate) fn unpack_saved_backup(dir: &Path) -> PathBuf {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/backups/381aade.tar.gz");
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--gzip", "--no-same-owner", "--file"])

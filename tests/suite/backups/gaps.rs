@@ -10,7 +10,7 @@ use crate::command_line::assertions::assert_refused;
 
 /// Runs `backup`, which must report a gap by its exit code.
 #[track_caller]
-pub fn backup_with_gap(admin: SocketAddr, dir: &Path) -> Finished {
+pub(crate) fn backup_with_gap(admin: SocketAddr, dir: &Path) -> Finished {
     let finished = backup(admin, dir);
     assert_gap(&finished);
     finished
@@ -18,6 +18,6 @@ pub fn backup_with_gap(admin: SocketAddr, dir: &Path) -> Finished {
 
 /// Checks that a run of `backup` has reported a gap by its exit code.
 #[track_caller]
-pub fn assert_gap(finished: &Finished) {
+pub(crate) fn assert_gap(finished: &Finished) {
     assert_refused(finished, "a new timeline begins");
 }

@@ -3,7 +3,7 @@
 //! The three programs in `clients` run at the same time against one member, under pipelined load, while the leader is
 //! killed. Each checks every reply and event itself, and exits at the first state change or wrong result.
 
-pub mod libraries;
+pub(crate) mod libraries;
 
 use std::fs;
 

@@ -20,7 +20,7 @@ use crate::start;
 const LIMIT: Duration = Duration::from_secs(300);
 
 /// Returns the path of a file in `tests/testdata`.
-pub fn testdata(name: &str) -> PathBuf {
+pub(crate) fn testdata(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata").join(name)
 }
 
@@ -37,7 +37,7 @@ fn zkcli(server: &Server) -> std::process::Command {
 ///
 /// Dates are masked, and lines that name this server or come from the logging library are removed. Notifications move
 /// to the end, because another thread prints them at any point.
-pub fn normalized(output: &str) -> String {
+pub(crate) fn normalized(output: &str) -> String {
     let mut lines = Vec::new();
     let mut events = Vec::new();
     for line in output.lines().map(str::trim_end) {

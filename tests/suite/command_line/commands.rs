@@ -32,7 +32,7 @@ const OUTSTANDING: usize = 100;
 const DAMAGE: [u8; 64] = [0xa5; 64];
 
 /// Returns the path of the Ringkeeper binary.
-pub fn binary() -> PathBuf {
+pub(crate) fn binary() -> PathBuf {
     match under_test() {
         Kind::Ringkeeper(path) => path,
         _ => PathBuf::from(env!("CARGO_BIN_EXE_ringkeeper")),
@@ -44,12 +44,12 @@ fn start() -> Server {
 }
 
 /// Runs the binary with `words` as arguments, followed by `path` if given. That is usually a zoo.cfg or a backup.
-pub fn ringkeeper(words: &[&str], path: Option<&Path>) -> Finished {
+pub(crate) fn ringkeeper(words: &[&str], path: Option<&Path>) -> Finished {
     run(Command::new(binary()).args(words).args(path), LIMIT)
 }
 
 /// Like [`ringkeeper`], but with arguments that are separated by single spaces.
-pub fn ringkeeper_line(line: &str, path: Option<&Path>) -> Finished {
+pub(crate) fn ringkeeper_line(line: &str, path: Option<&Path>) -> Finished {
     let words: Vec<&str> = line.split(' ').collect();
     ringkeeper(&words, path)
 }
@@ -82,7 +82,7 @@ fn node(number: usize) -> String {
 }
 
 /// Overwrites the middle of the first segment's contents. Returns the segment's path and the damaged offset.
-pub fn damage_log(server: &Server) -> (PathBuf, u64) {
+pub(crate) fn damage_log(server: &Server) -> (PathBuf, u64) {
     let path = log_files(server, "segment.").remove(0);
     let bytes = fs::read(&path).expect("the file is readable");
     let used = bytes

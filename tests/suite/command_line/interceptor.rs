@@ -10,7 +10,7 @@ use support::wire::frame;
 use super::frames::{opcode_of, read_frame, spawn_copy};
 
 /// What the proxy does with the reply to the request that it has held back.
-pub enum Reply {
+pub(crate) enum Reply {
     Deliver,
     /// The client's connection is closed before the request is forwarded.
     Lose,
@@ -19,12 +19,12 @@ pub enum Reply {
 }
 
 /// Starts a proxy that calls `hook` before it forwards the first request with the opcode `op`. Returns its address.
-pub fn start_proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'static) -> String {
+pub(crate) fn start_proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'static) -> String {
     start_proxy_for(server, move |request| opcode_of(request) == op, hook)
 }
 
 /// Like [`start_proxy`], for the first request for which `is_wanted` returns true.
-pub fn start_proxy_for(
+pub(crate) fn start_proxy_for(
     server: SocketAddr,
     is_wanted: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
     hook: impl FnOnce() -> Reply + Send + 'static,
@@ -40,7 +40,7 @@ pub fn start_proxy_for(
 }
 
 /// Starts a proxy that calls `hook` before it forwards each request. Returns its address.
-pub fn start_proxy_with(server: SocketAddr, hook: impl Fn(&[u8]) -> Reply + Send + Sync + 'static) -> String {
+pub(crate) fn start_proxy_with(server: SocketAddr, hook: impl Fn(&[u8]) -> Reply + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
     let address = listener.local_addr().expect("the listener is bound").to_string();
     let hook = Arc::new(hook);

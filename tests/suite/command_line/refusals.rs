@@ -16,7 +16,7 @@ use crate::command_line::commands::ringkeeper;
 use crate::command_line::exit_code;
 
 /// Returns `folder` and every path under it, each with the result of `describe` on its metadata.
-pub fn describe_tree<T>(folder: &Path, describe: impl Fn(&Metadata) -> T) -> BTreeMap<PathBuf, T> {
+pub(crate) fn describe_tree<T>(folder: &Path, describe: impl Fn(&Metadata) -> T) -> BTreeMap<PathBuf, T> {
     let mut found = BTreeMap::new();
     let mut pending = vec![folder.to_owned()];
     while let Some(path) = pending.pop() {

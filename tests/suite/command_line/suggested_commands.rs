@@ -34,12 +34,12 @@ fn create_folder() -> TempDir {
 ///
 /// If this process wrote the file, a child of another thread could inherit the open descriptor, and the kernel would
 /// then refuse to execute the file.
-pub fn install(from: &Path, to: &Path) {
+pub(crate) fn install(from: &Path, to: &Path) {
     run(Command::new("install").args(["-m", "755"]).args([from, to]), LIMIT).expect_success("install");
 }
 
 /// Installs a shell script that consists of `lines`.
-pub fn install_script(to: &Path, lines: &str) {
+pub(crate) fn install_script(to: &Path, lines: &str) {
     let text = to.with_extension("txt");
     fs::write(&text, format!("#!/bin/sh\n{lines}\n")).expect("the test owns the directory");
     install(&text, to);

@@ -22,7 +22,7 @@ use crate::command_line::exit_code;
 use crate::start;
 
 /// How long any wait may take. Only a hang comes close to it.
-pub const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 /// `sh work NAME` writes its process id to NAME.pid, and runs until the file `stop` exists or the test has ended.
 const WORK: &str = "echo $$ > $1.pid; while [ -e work ] && [ ! -e stop ]; do sleep 0.05; done";
 /// A script that runs `work` in five processes, each of which is hard to track in a different way: a background child,
@@ -34,13 +34,13 @@ const FAMILY: &str = "sh work child & (sh work orphan &); setsid sh work session
 const FAMILY_NAMES: [&str; 5] = ["child", "orphan", "session", "user", "command"];
 
 /// The working directory of a test's jobs.
-pub struct JobDir {
+pub(crate) struct JobDir {
     directory: TempDir,
 }
 
 impl JobDir {
     /// Creates a directory that every user can write to, with the script `work` in it.
-    pub fn new() -> JobDir {
+    pub(crate) fn new() -> JobDir {
         let directory = tempfile::tempdir().expect("the disk has room");
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o777)).expect("the test owns the directory");
         fs::write(directory.path().join("work"), WORK).expect("the test owns the directory");
@@ -48,12 +48,12 @@ impl JobDir {
     }
 
     /// Returns the path of a file that a job has written or will read.
-    pub fn file(&self, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
     /// Returns the command `ringkeeper WORDS -- sh -c SCRIPT`.
-    pub fn command(&self, server: &str, words: &str, script: &str) -> Command {
+    pub(crate) fn command(&self, server: &str, words: &str, script: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
         command
             .args(words.split(' '))
@@ -65,13 +65,13 @@ impl JobDir {
     }
 
     /// Starts [`JobDir::command`] in the background.
-    pub fn spawn(&self, server: &str, words: &str, script: &str) -> Holder {
+    pub(crate) fn spawn(&self, server: &str, words: &str, script: &str) -> Holder {
         let process = self.command(server, words, script).spawn().expect("the binary runs");
         Holder { process }
     }
 
     /// Waits until the named process has started, and returns its id.
-    pub fn wait_for_pid(&self, name: &str) -> u32 {
+    pub(crate) fn wait_for_pid(&self, name: &str) -> u32 {
         wait::value(name, || {
             let text = fs::read_to_string(self.file(&format!("{name}.pid"))).ok()?;
             text.trim().parse().ok()
@@ -85,13 +85,13 @@ impl JobDir {
 }
 
 /// A child process that is killed on drop.
-pub struct Holder {
+pub(crate) struct Holder {
     process: Child,
 }
 
 impl Holder {
     /// Waits for the process to exit, and returns its exit code, or `None` if a signal has ended it.
-    pub fn wait(&mut self) -> Option<i32> {
+    pub(crate) fn wait(&mut self) -> Option<i32> {
         let status = wait::value("the holder's exit", || {
             self.process.try_wait().expect("the process is our child")
         });
@@ -108,7 +108,7 @@ impl Drop for Holder {
 }
 
 /// Returns the process's state letter, as in ps(1), or `None` if it has exited.
-pub fn state(pid: u32) -> Option<char> {
+pub(crate) fn state(pid: u32) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, after_name) = stat.rsplit_once(") ")?;
     match after_name.chars().next()? {

@@ -26,8 +26,8 @@ use support::server::free_address;
 use support::wait::until;
 
 use self::fixture::Container;
-pub use self::fixture::Running;
-pub use self::image::health_check_option;
+pub(crate) use self::fixture::Running;
+pub(crate) use self::image::health_check_option;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::exit_code;
 
@@ -38,7 +38,7 @@ const USER: &str = "nobody";
 const SERVER: [&str; 2] = ["ringkeeper", "server"];
 
 /// Returns the path of a file in `tuning/package`.
-pub fn package_file(name: &str) -> PathBuf {
+pub(crate) fn package_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package").join(name)
 }
 

@@ -29,7 +29,7 @@ use crate::deployment::container::{Running, health_check_option, package_file};
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Checks a manifest against the schemas. The output has its resources, as JSON.
-pub fn validate(manifest: &Path) -> Finished {
+pub(crate) fn validate(manifest: &Path) -> Finished {
     let mut python = Command::new(needs::installed(peers::directory().join("kubernetes/bin/python")));
     run(python.arg(peers::sources().join("manifest.py")).arg(manifest), LIMIT)
 }
@@ -58,12 +58,12 @@ fn resources() -> Resources {
 }
 
 /// Returns a value that must be a string.
-pub fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
 }
 
 /// Returns a value that must be a list.
-pub fn list(value: &Value) -> &[Value] {
+pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().unwrap_or_else(|| panic!("{value} is not a list"))
 }
 

@@ -20,14 +20,14 @@ const JOB: &str = r"find version-2 -mtime +14 \( -name '*log*' -o -name 'snapsho
 const LOSS_FOUND: &str = "was removed or replaced";
 
 /// Runs a shell command in the server's data directory, and returns its output.
-pub fn shell(server: &Server, line: &str) -> String {
+pub(crate) fn shell(server: &Server, line: &str) -> String {
     let mut command = Command::new("sh");
     command.args(["-c", line]).current_dir(server.data_dir());
     run(&mut command, COMMAND_TIMEOUT).expect_success(line).stdout
 }
 
 /// Adds the settings for a log with small segments, and for a server log that the test can read.
-pub fn small_segments(settings: Settings) -> Settings {
+pub(crate) fn small_segments(settings: Settings) -> Settings {
     settings
         .logged()
         .property("jute.maxbuffer", 65_536)
@@ -35,13 +35,13 @@ pub fn small_segments(settings: Settings) -> Settings {
 }
 
 /// Creates a znode in a new session.
-pub fn create(server: &Server, path: &str) {
+pub(crate) fn create(server: &Server, path: &str) {
     let mut session = long_session(server.address());
     session.create(path, b"", PERSISTENT).expect("it serves");
 }
 
 /// Kills and restarts the server, and checks that it has the znodes.
-pub fn assert_survives_kill(server: &mut Server, paths: &[&str]) {
+pub(crate) fn assert_survives_kill(server: &mut Server, paths: &[&str]) {
     server.kill();
     server.restart();
     let mut session = long_session(server.address());

@@ -46,7 +46,7 @@ fn version_dir(version: &str) -> PathBuf {
 ///
 /// # Panics
 /// If there are none.
-pub fn versions_with(name: &str) -> Vec<String> {
+pub(crate) fn versions_with(name: &str) -> Vec<String> {
     let saved = fs::read_dir(version_dir(""))
         .expect("there are saved directories")
         .flatten();
@@ -59,7 +59,7 @@ pub fn versions_with(name: &str) -> Vec<String> {
 }
 
 /// Returns the binary and name of the version to create archives for, if one is requested.
-pub fn version_to_save() -> Option<(Kind, String)> {
+pub(crate) fn version_to_save() -> Option<(Kind, String)> {
     let kind = Kind::Ringkeeper(PathBuf::from(env::var_os("RINGKEEPER_SAVE")?));
     let version = env::var("RINGKEEPER_SAVE_AS").expect("RINGKEEPER_SAVE_AS names the version");
     Some((kind, version))
@@ -96,18 +96,18 @@ fn run(command: &mut Command) {
 }
 
 /// Saves the data directory of a stopped server as the archive `name` of `version`.
-pub fn pack(server: &Server, version: &str, name: &str) {
+pub(crate) fn pack(server: &Server, version: &str, name: &str) {
     run(&mut pack_command(server, version, name));
 }
 
 /// Extracts the archive `name` of `version` into a server's data directory.
-pub fn unpack(server: &Server, version: &str, name: &str) {
+pub(crate) fn unpack(server: &Server, version: &str, name: &str) {
     fs::create_dir_all(server.data_dir()).expect("the server's directory is ours");
     run(tar(server, version, name).arg("--extract"));
 }
 
 /// Creates every kind of znode, data and ACL. Makes hundreds of changes, so that there are both snapshots and a log.
-pub fn fill(session: &mut Session) {
+pub(crate) fn fill(session: &mut Session) {
     create_every_kind(session);
     create_with_acl(session);
     create_quota(session);
@@ -204,7 +204,7 @@ fn create(session: &mut Session, path: &str, data: Option<&[u8]>, mode: i32) {
 }
 
 /// Opens a session whose timeout outlasts a restart.
-pub fn long_session(address: SocketAddr) -> Session {
+pub(crate) fn long_session(address: SocketAddr) -> Session {
     let handshake = Handshake {
         timeout_ms: SESSION_TIMEOUT_MS,
         ..Default::default()

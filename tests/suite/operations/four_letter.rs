@@ -114,7 +114,7 @@ fn create_history(server: &Server) -> Vec<Session> {
 }
 
 /// Replaces each number by `#`. This includes decimal fractions, and hexadecimal numbers that start with `0x`.
-pub fn masked(text: &str) -> String {
+pub(crate) fn masked(text: &str) -> String {
     let mut masked = String::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
@@ -139,7 +139,7 @@ fn skip_number(text: &str) -> &str {
 }
 
 /// Masks the numbers in a field, unless its key, which precedes `separator`, is one of `exact_keys`.
-pub fn masked_unless(field: &str, separator: char, exact_keys: &[&str]) -> String {
+pub(crate) fn masked_unless(field: &str, separator: char, exact_keys: &[&str]) -> String {
     match field.split_once(separator) {
         Some((key, _)) if exact_keys.contains(&key) => field.to_owned(),
         _ => masked(field),

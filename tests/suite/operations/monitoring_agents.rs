@@ -83,7 +83,7 @@ fn is_lacking(name: &str) -> bool {
 }
 
 /// Returns whether any tool reads this `mntr` metric, unless it is listed as lacking.
-pub fn is_read_by_a_tool(name: &str) -> bool {
+pub(crate) fn is_read_by_a_tool(name: &str) -> bool {
     let reads = |reader: &Reader| {
         [&reader.number, &reader.whole, &reader.leader]
             .iter()

@@ -79,7 +79,7 @@ fn requests() -> Vec<(&'static str, i32, Vec<u8>)> {
 }
 
 /// Kills all members except `alone`, and waits until it serves in read-only mode.
-pub fn kill_all_but(ensemble: &mut Ensemble, alone: usize) {
+pub(crate) fn kill_all_but(ensemble: &mut Ensemble, alone: usize) {
     for index in (0..ensemble.size()).filter(|index| *index != alone) {
         ensemble.kill(index);
     }

@@ -61,7 +61,7 @@ fn served_config(ensemble: &Ensemble, index: usize) -> String {
 }
 
 /// Returns the `server.N` lines that a member serves in `/zookeeper/config`.
-pub fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
+pub(crate) fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
     let text = served_config(ensemble, index);
     text.lines()
         .filter(|line| line.starts_with("server."))

@@ -73,7 +73,7 @@ fn stop_member(ensemble: &mut Ensemble, index: usize) {
 }
 
 /// Starts a member, and waits until it takes part in elections.
-pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
+pub(crate) fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
     let starts = |ensemble: &Ensemble| ensemble.member(index).log().matches("listening for elections").count();
     let before = starts(ensemble);
     ensemble.spawn(index);
@@ -83,7 +83,7 @@ pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
 }
 
 /// Overwrites the first block of records in a stopped member's log with zeros.
-pub fn damage_log(member: &Server) {
+pub(crate) fn damage_log(member: &Server) {
     const BLOCK_LEN: usize = 4096;
     let segment = member
         .data_dir()

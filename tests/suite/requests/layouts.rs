@@ -47,7 +47,7 @@ fn layouts() -> Vec<String> {
 }
 
 /// Runs `test` with the name and the settings of each layout.
-pub fn on_each_layout(test: impl Fn(&str, Settings)) {
+pub(crate) fn on_each_layout(test: impl Fn(&str, Settings)) {
     for layout in layouts() {
         println!("layout {layout}");
         test(&layout, Settings::new().property("ringkeeper.layout", &layout));

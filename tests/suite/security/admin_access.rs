@@ -1,6 +1,6 @@
 //! Authentication on every route of the admin port, under each setting that requires it.
 
-pub mod owner;
+pub(crate) mod owner;
 mod protected;
 
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ const COMMANDS: [(Level, &str); 2] = [
 ];
 
 /// The hash of `super:secret`.
-pub const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+pub(crate) const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 const SUPER_AUTH: &str = "digest super:secret";
 const LOGINS: &str = "Server { a.DigestLoginModule required user_bob=\"pw\"; };";
 const UNKNOWN_USER_AUTH: &str = "digest mallory:anything";

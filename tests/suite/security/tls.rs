@@ -20,7 +20,7 @@ use support::certificates::{Authority, LOOPBACK};
 use support::server::{Kind, Server, Settings, free_address};
 use support::{command, ensemble, four_letter, http, needs, peers};
 
-pub use self::openssl::openssl_is_served;
+pub(crate) use self::openssl::openssl_is_served;
 use self::openssl::openssl_request;
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
@@ -31,10 +31,10 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// The value of `TlsRules::versions`, which has a flag for TLS 1.2 and then one for TLS 1.3, that allows only TLS 1.2.
 const ONLY_TLS_1_2: [bool; 2] = [true, false];
 /// The value of `TlsRules::versions` that allows only TLS 1.3.
-pub const ONLY_TLS_1_3: [bool; 2] = [false, true];
+pub(crate) const ONLY_TLS_1_3: [bool; 2] = [false, true];
 
 /// Creates a certificate authority with certificates for a server and two clients.
-pub fn authority() -> Authority {
+pub(crate) fn authority() -> Authority {
     let authority = Authority::new();
     authority.issue("server", "/CN=localhost", LOOPBACK);
     authority.issue("alice", "/O=Example/CN=alice", "basicConstraints=CA:FALSE");
@@ -43,7 +43,7 @@ pub fn authority() -> Authority {
 }
 
 /// Returns TLS settings that work for both Ringkeeper and ZooKeeper, and the secure client address.
-pub fn settings(authority: &Authority) -> (Settings, SocketAddr) {
+pub(crate) fn settings(authority: &Authority) -> (Settings, SocketAddr) {
     let secure = free_address();
     let settings = Settings::new()
         .line(
@@ -57,7 +57,7 @@ pub fn settings(authority: &Authority) -> (Settings, SocketAddr) {
 }
 
 /// Adds the server's key store and the trust store, under the keys that start with `prefix`.
-pub fn with_stores(mut settings: Settings, authority: &Authority, prefix: &str) -> Settings {
+pub(crate) fn with_stores(mut settings: Settings, authority: &Authority, prefix: &str) -> Settings {
     for (key, value) in authority.settings(prefix, "server") {
         settings = settings.line(&key, value);
     }
@@ -65,7 +65,7 @@ pub fn with_stores(mut settings: Settings, authority: &Authority, prefix: &str) 
 }
 
 /// Returns the settings with which members authenticate each other by certificate.
-pub fn member_lines(authority: &Authority) -> Vec<(String, String)> {
+pub(crate) fn member_lines(authority: &Authority) -> Vec<(String, String)> {
     let mut lines: Vec<_> = authority.settings("ssl.quorum.", "server").collect();
     // ZooKeeper 3.9.5 verifies host names only when FIPS mode is off.
     for (key, value) in [("ssl.quorum.hostnameVerification", "true"), ("fips-mode", "false")] {
@@ -75,7 +75,7 @@ pub fn member_lines(authority: &Authority) -> Vec<(String, String)> {
 }
 
 /// Returns the settings of an ensemble with [`member_lines`]. They do not enable TLS yet.
-pub fn member_settings(authority: &Authority) -> ensemble::Settings {
+pub(crate) fn member_settings(authority: &Authority) -> ensemble::Settings {
     let mut settings = ensemble::Settings::new();
     for (key, value) in member_lines(authority) {
         settings = settings.line(&key, value);

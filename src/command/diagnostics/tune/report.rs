@@ -40,7 +40,7 @@ pub(super) struct HostMeasurements {
 
 impl HostMeasurements {
     /// Takes the measurements, which needs about half a second.
-    pub fn measure(directory: &Path) -> HostMeasurements {
+    pub(crate) fn measure(directory: &Path) -> HostMeasurements {
         let file_count = 1;
         let pause = Duration::ZERO;
         HostMeasurements {

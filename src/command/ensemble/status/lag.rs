@@ -15,12 +15,12 @@ use ids::Zxid;
 
 /// The newest transaction that is known to have existed before the servers were last asked.
 #[derive(Clone, Copy)]
-pub struct Baseline(Zxid);
+pub(crate) struct Baseline(Zxid);
 
 impl Baseline {
     /// Finds the baseline for `responses`, which are those of `servers`. If it asks the servers again, it updates their
     /// modes and zxids, and replaces the response of a server that fails with the error.
-    pub async fn measure(servers: &[Address], responses: &mut [io::Result<ServerStats>]) -> Baseline {
+    pub(crate) async fn measure(servers: &[Address], responses: &mut [io::Result<ServerStats>]) -> Baseline {
         let serving = serving_zxids(responses);
         let first_round = newest_transaction(&serving);
         let all_agree = serving.iter().all(|server| server.zxid == serving[0].zxid);

@@ -29,7 +29,7 @@ const LINE_LEN_MAX: u64 = 1024;
 
 /// Why a server's admin port cannot be found.
 #[derive(Debug, thiserror::Error)]
-pub enum LocateError {
+pub(crate) enum LocateError {
     #[error("this is a client port of ZooKeeper or an older Ringkeeper; select the server by its admin address")]
     Unsupported,
     #[error(

@@ -29,7 +29,7 @@ pub(super) struct Member {
 
 impl Member {
     /// Starts a member. `defines` are passed to it as `-D` options.
-    pub fn start(setup: MemberSetup, defines: &[String]) -> Result<Member, DevError> {
+    pub(crate) fn start(setup: MemberSetup, defines: &[String]) -> Result<Member, DevError> {
         let MemberSetup { id, ports, directory } = setup;
         let defines = defines.iter().map(|define| format!("-D{define}")).collect();
         let mut member = Member {
@@ -44,7 +44,7 @@ impl Member {
     }
 
     /// Starts the process. Only the main thread may call this, because the process dies with the calling thread.
-    pub fn spawn(&mut self) -> Result<(), DevError> {
+    pub(crate) fn spawn(&mut self) -> Result<(), DevError> {
         let process = self.command().and_then(|mut command| command.spawn());
         let process = process.map_err(|cause| DevError::Spawn {
             id: self.id,
@@ -78,18 +78,18 @@ impl Member {
     }
 
     /// Returns the process id, or 0 after an exit.
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.process.as_ref().map_or(0, Child::id)
     }
 
     /// Returns whether the process was started, and [`take_exit`](Member::take_exit) has not seen it end.
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.process.is_some()
     }
 
     /// Returns whether the member serves clients. A member lists its settings for `conf` only if it has a leader. The
     /// data directory among them distinguishes the member from another server that has taken its port.
-    pub fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         let settings = send_command(&self.ports.client_address(), "conf").ok().flatten();
         settings.is_some_and(|settings| settings.contains(&*self.directory.to_string_lossy()))
     }
@@ -115,7 +115,7 @@ impl Member {
     }
 
     /// Returns the last [`TAIL_LINES`] lines of the member's log.
-    pub fn log_tail(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.directory.join(LOG_FILE)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let start = lines.len().saturating_sub(TAIL_LINES);

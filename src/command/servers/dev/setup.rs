@@ -57,7 +57,7 @@ pub(super) struct Ports {
 
 impl Ports {
     /// Returns the address at which clients reach the member.
-    pub fn client_address(self) -> Address {
+    pub(crate) fn client_address(self) -> Address {
         Address {
             host: "127.0.0.1".into(),
             port: self.client,
@@ -82,7 +82,7 @@ pub(super) struct Setup {
 
 impl Setup {
     /// Chooses the ports, and writes the members' files. `first_port` is the value of `--port`.
-    pub fn create(count: u8, first_port: Option<u16>, settings: &str) -> Result<Setup, DevError> {
+    pub(crate) fn create(count: u8, first_port: Option<u16>, settings: &str) -> Result<Setup, DevError> {
         let ports = choose_ports(count, first_port).map_err(DevError::Ports)?;
         let password = random::nonce().map_err(DevError::Password)?;
         let create = || -> io::Result<Setup> {
@@ -104,7 +104,7 @@ impl Setup {
     }
 
     /// Returns the members in the order of their ids, which start at 1.
-    pub fn members(&self) -> impl Iterator<Item = MemberSetup> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = MemberSetup> {
         self.ports.iter().zip(1..).map(|(&ports, id)| {
             let directory = self.directory().join(format!("member-{id}"));
             MemberSetup { id, ports, directory }
@@ -112,12 +112,12 @@ impl Setup {
     }
 
     /// Returns the temporary directory that contains all files.
-    pub fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         self.directory.path()
     }
 
     /// Returns the connect string with every member.
-    pub fn connect_string(&self) -> String {
+    pub(crate) fn connect_string(&self) -> String {
         self.ports
             .iter()
             .map(|ports| ports.client_address().to_string())
@@ -139,7 +139,7 @@ impl Setup {
     }
 
     /// Removes the directory. Unlike dropping the setup, this reports a failure.
-    pub fn remove(self) -> Result<(), DevError> {
+    pub(crate) fn remove(self) -> Result<(), DevError> {
         self.directory.close().map_err(DevError::Remove)
     }
 

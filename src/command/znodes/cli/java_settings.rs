@@ -74,7 +74,7 @@ pub(super) fn jvm_flags() -> String {
 
 impl JavaSettings {
     /// Collects the properties in `jvm_flags`, and those in the client's configuration file.
-    pub fn read(jvm_flags: &str, configuration: Option<&Path>) -> Result<JavaSettings, JavaSettingsError> {
+    pub(crate) fn read(jvm_flags: &str, configuration: Option<&Path>) -> Result<JavaSettings, JavaSettingsError> {
         let defines = jvm_flags
             .split_ascii_whitespace()
             .filter_map(|flag| flag.strip_prefix("-D"));
@@ -87,7 +87,7 @@ impl JavaSettings {
     }
 
     /// Gives `client` the login, and enables TLS for this process.
-    pub fn apply(&self, client: &mut ClientArguments) -> Result<(), JavaSettingsError> {
+    pub(crate) fn apply(&self, client: &mut ClientArguments) -> Result<(), JavaSettingsError> {
         if client.credentials.0.is_none() {
             client.credentials.0 = self.login().map_err(JavaSettingsError::Login)?;
         }

@@ -41,7 +41,7 @@ const TYPE_TESTS: [&str; 8] = [
 ];
 
 /// A template with its checks.
-pub struct Checked {
+pub(crate) struct Checked {
     pub source: String,
     /// For each required value, the position of the expression that names it in the original source.
     pub names: Vec<Range<usize>>,
@@ -58,7 +58,7 @@ enum Presence {
 use Presence::{Optional, Required};
 
 /// Inserts the checks into `source`, which was parsed as `template`.
-pub fn insert(source: &str, template: &Stmt<'_>) -> Checked {
+pub(crate) fn insert(source: &str, template: &Stmt<'_>) -> Checked {
     let mut walk = Walk {
         source,
         edits: Vec::new(),

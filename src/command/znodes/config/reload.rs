@@ -23,7 +23,7 @@ const DELAY_FACTOR_MAX: u32 = 64;
 const AT_ONCE: Millis = Millis::new(0);
 
 /// The command, and when it has to run.
-pub struct Reload<'a> {
+pub(crate) struct Reload<'a> {
     command: &'a [String],
     marker: PathBuf,
     first_delay: Duration,
@@ -36,7 +36,12 @@ pub struct Reload<'a> {
 
 impl<'a> Reload<'a> {
     /// Creates the reload for `file`. It is due if an earlier run did not complete it. `command` may be empty.
-    pub fn new(command: &'a [String], file: &Path, first_delay: Duration, timeout: Option<Duration>) -> Reload<'a> {
+    pub(crate) fn new(
+        command: &'a [String],
+        file: &Path,
+        first_delay: Duration,
+        timeout: Option<Duration>,
+    ) -> Reload<'a> {
         let name = file.file_name().unwrap_or_default().display();
         let marker = file.with_file_name(format!(".{name}.reload-pending"));
         let is_pending = !command.is_empty() && marker.exists();
@@ -52,12 +57,12 @@ impl<'a> Reload<'a> {
     }
 
     /// Returns when the command has to run next.
-    pub fn due(&self) -> Option<Millis> {
+    pub(crate) fn due(&self) -> Option<Millis> {
         self.due
     }
 
     /// Calls `change`, which changes the file, and makes the command due if it succeeds.
-    pub fn after<E>(&mut self, change: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+    pub(crate) fn after<E>(&mut self, change: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
         if self.command.is_empty() {
             return change();
         }
@@ -75,7 +80,7 @@ impl<'a> Reload<'a> {
     }
 
     /// Runs the command once if it is due. A failure is an error with the command's exit code.
-    pub async fn run_once(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
+    pub(crate) async fn run_once(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
         let Err(error) = self.attempt(job).await else {
             return Ok(());
         };

@@ -102,7 +102,7 @@ struct ServiceLookup {
 }
 
 /// Runs `ringkeeper config render`, and returns its exit code.
-pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError> {
+pub(crate) async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError> {
     let client = job.client;
     let mut sources = wait(job, Sources::open(client, render.paths.roots())).await?;
 

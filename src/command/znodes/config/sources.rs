@@ -33,7 +33,7 @@ pub(super) struct MergedSettings {
 
 impl Sources {
     /// Reads the settings below `paths`, and follows them from now on.
-    pub async fn open(client: &Client, paths: impl Iterator<Item = &String>) -> Result<Sources, ClientError> {
+    pub(crate) async fn open(client: &Client, paths: impl Iterator<Item = &String>) -> Result<Sources, ClientError> {
         let mut roots = Vec::new();
         for path in paths {
             roots.push((path.clone(), Cache::start(client, path, Depth::All).await?));
@@ -46,7 +46,7 @@ impl Sources {
     }
 
     /// Returns the current settings, as of one transaction.
-    pub async fn settings(&self) -> Result<MergedSettings, ClientError> {
+    pub(crate) async fn settings(&self) -> Result<MergedSettings, ClientError> {
         if self.roots.len() > 1 {
             self.align_roots().await?;
         }
@@ -94,7 +94,7 @@ impl Sources {
     }
 
     /// Returns the instances of a service, and follows it from now on.
-    pub async fn service(&mut self, path: &str) -> Result<ServiceListing, ClientError> {
+    pub(crate) async fn service(&mut self, path: &str) -> Result<ServiceListing, ClientError> {
         if !self.services.contains_key(path) {
             let cache = Cache::start(&self.client, path, Depth::One).await?;
             self.services.insert(path.to_owned(), cache);
@@ -111,7 +111,7 @@ impl Sources {
     ///
     /// # Cancel safety
     /// No change is lost if the future is dropped.
-    pub async fn changed(&mut self) -> Result<(), ClientError> {
+    pub(crate) async fn changed(&mut self) -> Result<(), ClientError> {
         let caches = self.roots.iter().map(|(_, cache)| cache).chain(self.services.values());
         let mut waits: Vec<_> = caches.map(|cache| Box::pin(cache.changed())).collect();
         // Poll every cache, so that changes to several of them cause only one round.

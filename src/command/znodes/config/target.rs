@@ -44,7 +44,7 @@ const SUFFIX_LEN_MAX: usize = 240;
 
 /// The attributes of a file that does not exist yet.
 #[derive(Debug, Args)]
-pub struct NewFile {
+pub(crate) struct NewFile {
     /// Permissions of a new file, in octal. [default: 600]
     #[arg(long, value_name = "MODE", value_parser = mode, requires = "to")]
     mode: Option<u32>,
@@ -60,7 +60,7 @@ struct Owner {
 }
 
 /// A regular file, or the path for a new one.
-pub struct Target {
+pub(crate) struct Target {
     /// An absolute path that does not end in a symbolic link.
     path: PathBuf,
     /// The metadata of the file, if it exists.
@@ -70,7 +70,7 @@ pub struct Target {
 }
 
 /// New content that has not replaced the target yet. Dropping it removes the temporary file.
-pub struct Staged<'a> {
+pub(crate) struct Staged<'a> {
     target: &'a Target,
     text: &'a str,
     /// The file is closed, because one that is open for writing cannot be executed.
@@ -89,7 +89,7 @@ enum InstallMethod {
 
 impl Target {
     /// Follows symbolic links, and rejects anything but a regular file or a free name.
-    pub fn find(path: &Path) -> io::Result<Target> {
+    pub(crate) fn find(path: &Path) -> io::Result<Target> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let suffix_start = name.ceil_char_boundary(name.len().saturating_sub(SUFFIX_LEN_MAX));
         let suffix = format!(".{}", &name[suffix_start..]);
@@ -119,13 +119,13 @@ impl Target {
     }
 
     /// Returns whether the file exists and has this content.
-    pub fn contains(&self, text: &str) -> bool {
+    pub(crate) fn contains(&self, text: &str) -> bool {
         self.old.as_ref().is_some_and(|old| old.len() == text.len() as u64)
             && fs::read(&self.path).is_ok_and(|old| old == text.as_bytes())
     }
 
     /// Writes `text` to a temporary file, with the owner and mode that the target must have.
-    pub fn stage<'a>(&'a self, text: &'a str, new: &NewFile) -> io::Result<Staged<'a>> {
+    pub(crate) fn stage<'a>(&'a self, text: &'a str, new: &NewFile) -> io::Result<Staged<'a>> {
         let folder = self.path.parent().unwrap_or(&self.path);
         let (file, is_in_same_folder) = match NamedTempFile::with_suffix_in(&self.suffix, folder) {
             Err(error) if self.old.is_some() && is_forbidden(&error) => {
@@ -211,12 +211,12 @@ impl Target {
 
 impl Staged<'_> {
     /// Returns the path of the temporary file.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.file
     }
 
     /// Replaces the target's content with the staged content.
-    pub fn install(self) -> io::Result<()> {
+    pub(crate) fn install(self) -> io::Result<()> {
         if self.method != InstallMethod::Overwrite {
             match self.file.persist(&self.target.path) {
                 // The target is a mount point, so it is overwritten below.

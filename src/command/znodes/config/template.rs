@@ -44,7 +44,7 @@ pub(crate) const SERVICES_MAX: usize = 1_000;
 
 /// Why a template cannot be rendered.
 #[derive(Debug, thiserror::Error)]
-pub enum TemplateError {
+pub(crate) enum TemplateError {
     #[error("{}: {source}", .path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("{}{}: {}", .path.display(), line_suffix(.source), describe(.source))]
@@ -53,7 +53,7 @@ pub enum TemplateError {
 
 /// Why a template's call to `discover` fails.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum DiscoverError {
+pub(crate) enum DiscoverError {
     #[error("discover({path:?}): {reason}")]
     Path { path: String, reason: String },
     #[error("exceeds the limit of {SERVICES_MAX} services; split the template")]
@@ -82,7 +82,7 @@ const COMPARISONS: [(&[&str], Comparison); 6] = [
 /// that the template looks up are added to `used`.
 ///
 /// It blocks, and needs a stack of [`STACK_LEN`].
-pub fn render(
+pub(crate) fn render(
     path: &Path,
     settings: &RawSettings,
     used: &UsedKeys,

@@ -15,7 +15,7 @@ const DEPTH_MAX: usize = 100;
 
 /// The existing keys that a template has looked up. Clones share the set.
 #[derive(Clone, Debug, Default)]
-pub struct UsedKeys(Arc<Mutex<BTreeSet<String>>>);
+pub(crate) struct UsedKeys(Arc<Mutex<BTreeSet<String>>>);
 
 /// The settings below a key. A number selects the setting of that name, as in `servers.0`.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ struct Group {
 
 impl UsedKeys {
     /// Removes and returns the keys.
-    pub fn take(&self) -> BTreeSet<String> {
+    pub(crate) fn take(&self) -> BTreeSet<String> {
         std::mem::take(&mut self.lock())
     }
 
@@ -54,7 +54,7 @@ impl Object for Group {
 }
 
 /// Returns the settings by their full keys.
-pub fn flat(settings: &RawSettings, used: &UsedKeys) -> Value {
+pub(crate) fn flat(settings: &RawSettings, used: &UsedKeys) -> Value {
     let values = settings
         .iter()
         .map(|(key, data)| (key.clone(), value(key, data)))
@@ -76,7 +76,7 @@ fn value(key: &str, data: &[u8]) -> Value {
 
 /// Converts dotted keys to nested maps, so that `db.url` is `url` in `db`. If a key has both a value and subkeys, the
 /// value is used.
-pub fn nested(settings: &RawSettings, used: &UsedKeys) -> Value {
+pub(crate) fn nested(settings: &RawSettings, used: &UsedKeys) -> Value {
     let values = settings
         .iter()
         .map(|(key, data)| (key.as_str(), value(key, data)))
@@ -112,7 +112,7 @@ fn nest(settings: Vec<(&str, Value)>, prefix: String, depth: usize, used: &UsedK
 }
 
 /// Returns the enabled instances that have an address, ordered by id.
-pub fn instances(listing: &ServiceListing) -> Value {
+pub(crate) fn instances(listing: &ServiceListing) -> Value {
     listing
         .instances
         .values()

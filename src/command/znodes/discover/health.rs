@@ -12,7 +12,7 @@ use crate::job::run_check;
 
 /// Runs `check` with `sh` once per interval `every`. Each result is true if the check exited with 0 before the next one
 /// was due. A failure is logged unless the previous check failed in the same way.
-pub fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedReceiver<bool>> {
+pub(crate) fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedReceiver<bool>> {
     let (sender, receiver) = mpsc::unbounded();
     let repeat = move || {
         let mut previous = None;

@@ -50,7 +50,7 @@ pub(super) struct Pick {
 }
 
 /// Runs `ringkeeper discover pick`, and returns its exit code.
-pub fn run(client: &ClientArguments, options: &Pick) -> ExitCode {
+pub(crate) fn run(client: &ClientArguments, options: &Pick) -> ExitCode {
     let path = &options.path;
     if options.each {
         return client.run_until_signalled(async |session| pick_each(session, path, options).await);

@@ -86,7 +86,7 @@ fn interval(text: &str) -> Result<Duration, IntervalError> {
 }
 
 /// Runs `ringkeeper discover register`, and returns its exit code.
-pub fn run(client: &ClientArguments, options: &Register) -> ExitCode {
+pub(crate) fn run(client: &ClientArguments, options: &Register) -> ExitCode {
     // The input may be slow, so it is read before the session starts.
     match payload(options) {
         Ok(payload) => Job::execute(client, None, async |job| register(job, client, options, payload).await),

@@ -21,7 +21,7 @@ const EXPORT_PREFIX: &str = "export ";
 
 /// The contents of the record.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Record {
+pub(crate) struct Record {
     /// A line for each log file and each epoch.
     pub listing: BTreeSet<String>,
     /// `None` if there was no readable log, or if 0.4.0 wrote the record.
@@ -34,7 +34,7 @@ pub struct Record {
 
 /// A position in ZooKeeper's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogPosition {
+pub(crate) struct LogPosition {
     /// The zxid in the name of the file.
     pub file: u64,
     /// The offset in that file.
@@ -43,7 +43,7 @@ pub struct LogPosition {
 
 impl Record {
     /// Parses a record. A malformed line becomes part of the listing, where it matches no file.
-    pub fn parse(text: &str) -> Record {
+    pub(crate) fn parse(text: &str) -> Record {
         let mut record = Record::default();
         for line in text.lines() {
             if let Some(position) = parse_end(line) {

@@ -10,14 +10,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The pause between two checks of the waiting connections.
-pub const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// The number of checks after which a connection stops waiting.
 const CHECKS_MAX: u64 = 10;
 /// The most connections that wait at one frontend. Each uses a file descriptor.
 const WAITING_MAX: usize = 256;
 
 /// The waiting connections of one frontend, oldest first.
-pub struct WaitingConnections<C> {
+pub(crate) struct WaitingConnections<C> {
     entries: VecDeque<Entry<C>>,
     /// The number of checks so far.
     checks: u64,
@@ -31,7 +31,7 @@ struct Entry<C> {
 
 impl<C> WaitingConnections<C> {
     /// Creates an empty queue.
-    pub fn new() -> WaitingConnections<C> {
+    pub(crate) fn new() -> WaitingConnections<C> {
         WaitingConnections {
             entries: VecDeque::new(),
             checks: 0,
@@ -39,17 +39,17 @@ impl<C> WaitingConnections<C> {
     }
 
     /// Returns whether no connection waits.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Returns whether one more connection may wait, if `maxCnxns` allows `unused` further connections.
-    pub fn has_room(&self, unused: usize) -> bool {
+    pub(crate) fn has_room(&self, unused: usize) -> bool {
         self.entries.len() < WAITING_MAX.min(unused)
     }
 
     /// Adds a connection for which there [is room](WaitingConnections::has_room).
-    pub fn push(&mut self, connection: C) {
+    pub(crate) fn push(&mut self, connection: C) {
         let last_check = self.checks + CHECKS_MAX;
         self.entries.push_back(Entry { connection, last_check });
     }
@@ -60,7 +60,7 @@ impl<C> WaitingConnections<C> {
     }
 
     /// Removes the oldest connection that has waited long enough, or whose address is no longer at its limit.
-    pub fn pop(&mut self, is_at_limit: impl Fn(&C) -> bool) -> Option<C> {
+    pub(crate) fn pop(&mut self, is_at_limit: impl Fn(&C) -> bool) -> Option<C> {
         let is_due = |entry: &Entry<C>| entry.last_check <= self.checks || !is_at_limit(&entry.connection);
         let index = self.entries.iter().position(is_due)?;
         self.entries.remove(index).map(|entry| entry.connection)

@@ -21,7 +21,7 @@ use crate::frontend::Frontend;
 use crate::frontend::inspect::status_query::{Lane, Requester, STATUS_QUERY_TIMEOUT};
 
 /// Spawns the task of each lane.
-pub fn start(roles: &Rc<Roles>) {
+pub(crate) fn start(roles: &Rc<Roles>) {
     let lanes = Vec::from_iter(roles.frontend().status_lanes());
     for lane in lanes {
         runtime::spawn(serve(Rc::clone(roles), lane)).detach();

@@ -9,7 +9,7 @@ use super::survey::{Removable, Survey};
 
 /// What is waiting for space.
 #[derive(Clone, Copy, Debug)]
-pub struct Demand {
+pub(crate) struct Demand {
     /// Whether the log waits for permission to create its next segment.
     pub has_segment_request: bool,
     /// Whether a snapshot is about to begin.
@@ -20,7 +20,7 @@ pub struct Demand {
 
 /// The free space with and without the old snapshots.
 #[derive(Clone, Copy, Debug)]
-pub struct Outlook {
+pub(crate) struct Outlook {
     now: Survey,
     /// The free space if only the newest snapshot remained.
     pub after_removal: Survey,
@@ -31,7 +31,7 @@ pub struct Outlook {
 
 impl Outlook {
     /// Combines the free space with what can be removed, and with what waits for space.
-    pub fn new(now: &Survey, removable: Removable, rest: RestOfLog, demand: Demand) -> Outlook {
+    pub(crate) fn new(now: &Survey, removable: Removable, rest: RestOfLog, demand: Demand) -> Outlook {
         Outlook {
             now: *now,
             after_removal: now.without(removable),

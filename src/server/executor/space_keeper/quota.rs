@@ -18,7 +18,7 @@ const DRIFT_DIVISOR: u64 = 16;
 
 /// What is known about the quota on one volume.
 #[derive(Default)]
-pub struct Quota {
+pub(crate) struct Quota {
     is_suspected: Cell<bool>,
     /// Whether `finding` is recent enough for a decision.
     is_current: Cell<bool>,
@@ -77,19 +77,19 @@ impl Quota {
     }
 
     /// Makes the next [`update`](Quota::update) measure again.
-    pub fn expire(&self) {
+    pub(crate) fn expire(&self) {
         self.is_current.set(false);
     }
 
     /// Records that an allocation has failed for which the reported space was enough.
-    pub fn on_failure(&self) {
+    pub(crate) fn on_failure(&self) {
         self.is_suspected.set(true);
         self.has_failed.set(true);
         self.expire();
     }
 
     /// Measures up to `wanted_bytes` in `dir`, if a quota is suspected and the last finding is out of date.
-    pub async fn update(&self, disk: &impl Disk, dir: &Path, reported_bytes: u64, wanted_bytes: u64) {
+    pub(crate) async fn update(&self, disk: &impl Disk, dir: &Path, reported_bytes: u64, wanted_bytes: u64) {
         let has_drifted =
             |finding: Finding| finding.reported_bytes.abs_diff(reported_bytes) > wanted_bytes / DRIFT_DIVISOR;
         let was_current = self.is_current.replace(true);

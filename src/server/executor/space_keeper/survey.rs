@@ -22,7 +22,7 @@ const LOG_PER_SNAPSHOT_MIN: u64 = 2;
 
 /// The free space, and what the log and the snapshots need, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub struct Survey {
+pub(crate) struct Survey {
     /// The size and the free space of the log's volume.
     pub log_volume: FreeSpace,
     /// The free space for snapshots, if they have a volume of their own.
@@ -39,7 +39,7 @@ pub struct Survey {
 
 /// The space that the snapshots before the newest one take, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Removable {
+pub(crate) struct Removable {
     /// Their files.
     pub snapshot_bytes: u64,
     /// The log that only they need.
@@ -48,7 +48,7 @@ pub struct Removable {
 
 impl Survey {
     /// Returns the survey as it would be after the removal.
-    pub fn without(&self, removable: Removable) -> Survey {
+    pub(crate) fn without(&self, removable: Removable) -> Survey {
         let mut survey = *self;
         let for_snapshots = survey.snapshot_volume_bytes.as_mut();
         let for_snapshots = for_snapshots.unwrap_or(&mut survey.log_volume.bytes);
@@ -58,7 +58,7 @@ impl Survey {
     }
 
     /// Whether the log can have its next segment without touching the reserve.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.log_volume.bytes >= self.log_reserve() + self.next_segment_bytes
     }
 
@@ -106,7 +106,7 @@ impl Survey {
     }
 
     /// Returns the free space on the log's volume above which nothing needs to be done.
-    pub fn ample_bytes(&self) -> u64 {
+    pub(crate) fn ample_bytes(&self) -> u64 {
         let headroom = self.snapshot_bytes.min(self.log_volume.total_bytes / HEADROOM_DIVISOR);
         self.log_reserve() + headroom.max(TRIM_SEGMENTS * self.segment_bytes)
     }
@@ -119,7 +119,7 @@ impl Survey {
 
     /// Returns the space on the snapshots' volume that other files can take without touching the reserve, or the log's
     /// next segment.
-    pub fn spare_bytes(&self) -> u64 {
+    pub(crate) fn spare_bytes(&self) -> u64 {
         let needed_bytes = if self.shares_volume() {
             self.log_reserve() + self.next_segment_bytes
         } else {
@@ -152,7 +152,7 @@ impl Survey {
     }
 
     /// Whether the next segment does not fit at all.
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.log_volume.bytes < self.next_segment_bytes
     }
 
@@ -173,7 +173,7 @@ impl Survey {
     }
 
     /// Returns the space that is kept free for the next snapshot.
-    pub fn reserve(&self) -> u64 {
+    pub(crate) fn reserve(&self) -> u64 {
         self.snapshot_bytes + RESERVE_SEGMENTS * self.segment_bytes
     }
 

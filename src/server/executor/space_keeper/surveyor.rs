@@ -31,7 +31,7 @@ const MEASURED_FACTOR: u64 = 2;
 const UNLIMITED: u64 = u64::MAX;
 
 /// Creates the [`Survey`]s of one server.
-pub struct Surveyor<H> {
+pub(crate) struct Surveyor<H> {
     log_dir: PathBuf,
     segment_bytes: u64,
     tree: Rc<RefCell<Tree>>,
@@ -45,7 +45,7 @@ pub struct Surveyor<H> {
 
 impl<H: Host> Surveyor<H> {
     /// Creates a surveyor that knows of no quota yet.
-    pub fn new(replica: &Replica, context: &ExecutorContext) -> Surveyor<H> {
+    pub(crate) fn new(replica: &Replica, context: &ExecutorContext) -> Surveyor<H> {
         Surveyor {
             log_dir: DataPaths::new(&context.config).log_base,
             segment_bytes: u64::from(context.config.local.storage.segment_size_kib) * 1024,
@@ -60,7 +60,7 @@ impl<H: Host> Surveyor<H> {
 
     /// Measures the free space, and publishes it for the metrics. Returns `None` if the space on the log's volume is
     /// unknown or unlimited.
-    pub async fn survey(&self, next_segment_bytes: Option<u64>) -> Option<Survey> {
+    pub(crate) async fn survey(&self, next_segment_bytes: Option<u64>) -> Option<Survey> {
         let reported = self.reported(next_segment_bytes).await?;
         self.note_failures(&reported);
         let is_volume_busy = self.control.is_writing() || H::disk().is_reclaiming();

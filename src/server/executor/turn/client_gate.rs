@@ -44,7 +44,7 @@ const FRONT: u64 = 0;
 
 /// Admits the client tasks of one executor.
 #[derive(Default)]
-pub struct ClientGate {
+pub(crate) struct ClientGate {
     /// The duration of the clients' turns in this round.
     client_time: Cell<Duration>,
     /// The number of those turns.
@@ -63,7 +63,7 @@ pub struct ClientGate {
 
 impl ClientGate {
     /// Runs the future that `make` returns as a client task. Passing the future itself would double the task's size.
-    pub async fn run<F: Future>(self: Rc<Self>, make: impl FnOnce() -> F) -> F::Output {
+    pub(crate) async fn run<F: Future>(self: Rc<Self>, make: impl FnOnce() -> F) -> F::Output {
         let mut task = pin!(make());
         let mut position = None;
         poll_fn(|cx| {
@@ -100,7 +100,7 @@ impl ClientGate {
     }
 
     /// Records a turn. Returns whether that closed the gate.
-    pub fn on_turn(&self, took: Duration) -> bool {
+    pub(crate) fn on_turn(&self, took: Duration) -> bool {
         if !self.is_client_running.get() {
             self.other_time.update(|other_time| other_time + took);
             return false;

@@ -42,7 +42,7 @@ use crate::mailbox::messages::ConnId;
 use reader::{Reader, Readiness};
 use ready_queue::ReadyQueue;
 
-pub use reader::{CLOSE_TIMEOUT, disconnect};
+pub(crate) use reader::{CLOSE_TIMEOUT, disconnect};
 
 /// The most readers in one turn. Each holds a receive block meanwhile, and the pool keeps this many.
 const TURN_READERS_MAX: usize = 64;
@@ -59,7 +59,7 @@ const TURN_UNITS_MAX: usize = 128;
 const FRUITLESS_RECEIVE_TIME: Duration = Duration::from_micros(2);
 
 /// The readers of one frontend.
-pub struct Readers {
+pub(crate) struct Readers {
     roles: Rc<Roles>,
     /// The readers by their connection's slot. A reader is absent while it has a turn.
     by_slot: RefCell<Vec<Option<Box<Reader>>>>,
@@ -68,7 +68,7 @@ pub struct Readers {
 
 impl Readers {
     /// Creates an empty set of readers. They get turns while a task awaits [`run`](Readers::run).
-    pub fn new(roles: Rc<Roles>) -> Readers {
+    pub(crate) fn new(roles: Rc<Roles>) -> Readers {
         Readers {
             roles,
             by_slot: RefCell::default(),
@@ -78,7 +78,7 @@ impl Readers {
 
     /// Passes a connection's bytes to the frontend until it closes. `inbox` has those received so far, and `resume` is
     /// notified when a paused reader may continue.
-    pub fn add(&self, id: ConnId, connection: Rc<Connection>, resume: Rc<Notify>, inbox: ReceiveBuffer) {
+    pub(crate) fn add(&self, id: ConnId, connection: Rc<Connection>, resume: Rc<Notify>, inbox: ReceiveBuffer) {
         let waker = self.ready.waker(id.slot);
         let reader = Reader::new(id, connection, resume, inbox, waker);
         self.put(Box::new(reader));
@@ -86,7 +86,7 @@ impl Readers {
     }
 
     /// Gives turns to the readers that are ready. Must run as a task of its own.
-    pub async fn run(self: Rc<Self>) {
+    pub(crate) async fn run(self: Rc<Self>) {
         let mut turns = Turns::new(&self);
         loop {
             self.ready.take_all(&mut turns.waiting).await;

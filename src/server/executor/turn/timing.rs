@@ -20,7 +20,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What started a turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cause {
+pub(crate) enum Cause {
     /// Requests from clients, or the end of a connection.
     Client,
     /// Other work of the frontend, such as a long reply or a status query.
@@ -59,7 +59,7 @@ impl Cause {
 
 /// A turn that has ended.
 #[derive(Clone, Copy, Debug)]
-pub struct Turn {
+pub(crate) struct Turn {
     /// What started it.
     pub cause: Cause,
     /// When it began.
@@ -72,7 +72,7 @@ pub struct Turn {
 
 /// The turn statistics of one executor.
 #[derive(Default)]
-pub struct TurnTimes {
+pub(crate) struct TurnTimes {
     total: Cell<Duration>,
     last_logged: Cell<Option<Turn>>,
 }
@@ -91,12 +91,12 @@ impl TurnTimes {
     }
 
     /// Returns the duration of all turns so far.
-    pub fn total(&self) -> Duration {
+    pub(crate) fn total(&self) -> Duration {
         self.total.get()
     }
 
     /// Records a turn in the metrics, and logs it if it was long.
-    pub fn report(&self, turn: Turn, metrics: &mut Metrics) {
+    pub(crate) fn report(&self, turn: Turn, metrics: &mut Metrics) {
         let took_ms = turn.took.as_millis() as u64;
         metrics.record(Summary::TurnTime, took_ms);
         metrics.record(Summary::TurnWork, turn.work);

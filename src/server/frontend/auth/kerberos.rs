@@ -14,7 +14,7 @@ use crate::frontend::pipeline::RequestContext;
 use crate::mailbox::messages::ConnId;
 
 /// A client's token to verify.
-pub struct VerifyRequest {
+pub(crate) struct VerifyRequest {
     /// The connection.
     pub conn: ConnId,
     /// The request to reply to.
@@ -32,7 +32,7 @@ pub struct VerifyRequest {
 }
 
 /// The result of verifying a token.
-pub struct VerifyResult {
+pub(crate) struct VerifyResult {
     pub(crate) conn: ConnId,
     pub(super) request: RequestContext,
     /// `None` if the exchange has ended.
@@ -41,7 +41,7 @@ pub struct VerifyResult {
 }
 
 /// One frontend's verification thread, which starts with the first ticket.
-pub struct KerberosVerifier {
+pub(crate) struct KerberosVerifier {
     pool: ThreadPool,
     sender: UnboundedSender<VerifyResult>,
     /// The receiver of results, which the frontend's task takes.
@@ -61,7 +61,7 @@ impl Default for KerberosVerifier {
 
 impl KerberosVerifier {
     /// Queues a token for the verification thread. Its result arrives at [`results`](KerberosVerifier::results).
-    pub fn submit(&mut self, task: VerifyRequest) {
+    pub(crate) fn submit(&mut self, task: VerifyRequest) {
         let sender = self.sender.clone();
         let job = move || {
             let result = verify(task);

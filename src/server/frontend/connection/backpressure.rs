@@ -43,7 +43,7 @@ const EXCESS_DIVISOR: usize = 4;
 
 /// Why reading from a connection is paused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PauseCause {
+pub(crate) enum PauseCause {
     /// The connection's own backlog of unanswered requests or unsent replies. It is woken when that shrinks.
     OwnBacklog,
     /// Too many outstanding requests: `globalOutstandingLimit` and related limits.
@@ -61,14 +61,14 @@ impl PauseCause {
 }
 
 /// A position in a wait queue. The lowest has waited longest.
-pub type WaitPosition = u64;
+pub(crate) type WaitPosition = u64;
 
 /// The connections that wait for one cause.
 type WaitQueue = BTreeMap<WaitPosition, ConnId>;
 
 /// A frontend's wait queues, one per cause.
 #[derive(Debug)]
-pub struct Backpressure {
+pub(crate) struct Backpressure {
     queues: [WaitQueue; PauseCause::COUNT],
     /// The highest position that has been given out.
     last_position: WaitPosition,
@@ -127,7 +127,7 @@ impl Pause {
     }
 
     /// Returns whether the connection is not being read.
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.place.is_some()
     }
 
@@ -150,7 +150,7 @@ impl Pause {
 
 /// A connection's backpressure state during one *pass*, which is one call of `on_bytes`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ReadPass {
+pub(crate) struct ReadPass {
     /// The queue position that the connection had when it was woken.
     position: Option<WaitPosition>,
     admission: Admission,

@@ -25,7 +25,7 @@ use runtime::work::slice_len;
 use shared::Shared;
 use tree::tree::Tree;
 
-pub use super::stall::Progress;
+pub(crate) use super::stall::Progress;
 
 use super::Conn;
 use super::pace::Pace;
@@ -64,14 +64,14 @@ const OUTBOX_SLACK: usize = 4;
 /// A frontend publishes its total when it has changed by its share of the limit divided by this.
 const PUBLISH_STEPS: usize = 64;
 /// Interval between checks of paused and stalled connections.
-pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Freed memory is returned to the OS once at least this much has been unused for `RELEASE_DELAY`. The allocator does
 /// so by itself only while it is busy.
 const RELEASE_MIN_BYTES: usize = 16 << 20;
 const RELEASE_DELAY: Duration = Duration::from_secs(3);
 
 /// This frontend's view of the memory budget.
-pub struct MemoryBudget {
+pub(crate) struct MemoryBudget {
     limit_bytes: usize,
     /// The memory used by this frontend's connections.
     held_bytes: usize,
@@ -141,17 +141,17 @@ impl Charge {
 
 impl MemoryUse {
     /// Returns whether the connection used no memory when that was last computed.
-    pub fn is_zero(&self) -> bool {
+    pub(crate) fn is_zero(&self) -> bool {
         self.used_bytes == 0
     }
 
     /// Returns whether bytes have arrived that are not handled yet.
-    pub fn has_received(&self) -> bool {
+    pub(crate) fn has_received(&self) -> bool {
         self.received_bytes > 0
     }
 
     /// Returns the memory that the connection uses, alone or together with others.
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         self.used_bytes
     }
 

@@ -37,7 +37,7 @@ impl Notifications {
     }
 
     /// Returns an upper bound on the bytes of notifications that the client has yet to receive.
-    pub fn unsent_bytes(&self) -> usize {
+    pub(crate) fn unsent_bytes(&self) -> usize {
         self.unsent_bytes
     }
 

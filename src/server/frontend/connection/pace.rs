@@ -5,7 +5,7 @@ const CHECKS_OF_SLOW_REPLY: u8 = 2;
 
 /// How a client has read its last large reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Pace {
+pub(crate) enum Pace {
     /// At once.
     Prompt,
     /// It has had none.
@@ -16,7 +16,7 @@ pub enum Pace {
 
 /// Measures the pace of one client.
 #[derive(Default)]
-pub struct PaceMeter {
+pub(crate) struct PaceMeter {
     has_had_reply: bool,
     /// The periodic checks that have found unsent output since the last large reply began.
     unsent_checks: u8,
@@ -24,7 +24,7 @@ pub struct PaceMeter {
 
 impl PaceMeter {
     /// Returns the client's pace.
-    pub fn pace(&self) -> Pace {
+    pub(crate) fn pace(&self) -> Pace {
         if self.unsent_checks >= CHECKS_OF_SLOW_REPLY {
             Pace::Slow
         } else if self.has_had_reply {

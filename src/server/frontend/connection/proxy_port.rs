@@ -26,7 +26,7 @@ const WAITING_MAX: u32 = 4096;
 
 /// Why a connection was closed before its client was known.
 #[derive(Debug, thiserror::Error)]
-pub enum HeaderRejection {
+pub(crate) enum HeaderRejection {
     #[error("the sender disconnected")]
     Gone,
     #[error("the sender is not trusted; if it is your load balancer, add it to ringkeeper.proxyProtocolSenders")]
@@ -43,7 +43,7 @@ pub enum HeaderRejection {
 
 impl HeaderRejection {
     /// Returns the counter of such rejections, or `None` if they are not reported.
-    pub fn counter(&self) -> Option<Counter> {
+    pub(crate) fn counter(&self) -> Option<Counter> {
         match self {
             HeaderRejection::Gone => None,
             HeaderRejection::Untrusted => Some(Counter::ProxySenderUntrusted),
@@ -55,7 +55,7 @@ impl HeaderRejection {
 
 /// Reads the headers of one frontend's connections.
 #[derive(Debug, Default)]
-pub struct HeaderReader {
+pub(crate) struct HeaderReader {
     /// The number of connections whose header is being read.
     waiting: Cell<u32>,
 }
@@ -65,7 +65,7 @@ impl HeaderReader {
     ///
     /// # Cancel safety
     /// If cancelled, the connection still counts as waiting. Cancel only when the server stops.
-    pub async fn read(
+    pub(crate) async fn read(
         &self,
         link: &Connection,
         inbox: &mut ReceiveBuffer,

@@ -55,7 +55,7 @@ impl Restoration {
     }
 
     /// Returns the memory that the request and the replay use, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let pending_bytes = self.pending.as_deref().map_or(0, PendingRewatch::held_bytes);
         let replay_bytes = self.replay.as_deref().map_or(0, Replay::held_bytes);
         pending_bytes + replay_bytes
@@ -64,7 +64,7 @@ impl Restoration {
 
 /// A setWatches or resume request whose watches are restored in slices.
 #[derive(Debug)]
-pub struct PendingRewatch {
+pub(crate) struct PendingRewatch {
     request: RequestContext,
     relative_zxid: i64,
     /// The remaining watches, each with the length of its path.
@@ -130,7 +130,7 @@ impl PendingRewatch {
     }
 
     /// Returns the memory that it uses, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.paths.capacity() + self.watches.capacity() * size_of::<(Rewatch, u32)>()
     }
 }

@@ -8,7 +8,7 @@ use proto::record::ProxyHello;
 
 /// The load balancer that forwards a connection on the PROXY protocol port.
 #[derive(Clone, Copy, Debug)]
-pub struct ProxySender {
+pub(crate) struct ProxySender {
     /// The sender's own address.
     pub address: IpAddr,
     /// Whether the sender terminates the client's TLS, which its header shows by including Ringkeeper's field for the
@@ -37,7 +37,7 @@ impl Route {
     }
 
     /// Returns what `ringkeeper proxy` has declared in its handshake, or `None` for any other client.
-    pub fn proxy(&self) -> Option<ProxyHello> {
+    pub(crate) fn proxy(&self) -> Option<ProxyHello> {
         self.proxy
     }
 

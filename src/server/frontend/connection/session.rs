@@ -27,7 +27,7 @@ pub(super) struct ClientSession {
 
 impl ClientSession {
     /// Creates the state of a connection that has not sent its handshake yet.
-    pub fn new() -> ClientSession {
+    pub(crate) fn new() -> ClientSession {
         ClientSession {
             id: SessionId::NONE,
             timeout_ms: None,
@@ -44,22 +44,22 @@ impl ClientSession {
     }
 
     /// Sets the password for the response to the handshake. `None` stands for the computed one.
-    pub fn set_password(&mut self, password: Option<Password>) {
+    pub(crate) fn set_password(&mut self, password: Option<Password>) {
         self.password = password;
     }
 
     /// Returns the password of the granted session.
-    pub fn password(&self) -> Password {
+    pub(crate) fn password(&self) -> Password {
         self.password.unwrap_or_else(|| password::computed(self.id))
     }
 
     /// Stores the id of the session that the replica has created or resumed.
-    pub fn grant(&mut self, id: SessionId) {
+    pub(crate) fn grant(&mut self, id: SessionId) {
         self.id = id;
     }
 
     /// Returns the session's id, which is `NONE` until it is granted.
-    pub fn id(&self) -> SessionId {
+    pub(crate) fn id(&self) -> SessionId {
         self.id
     }
 
@@ -69,12 +69,12 @@ impl ClientSession {
     }
 
     /// Returns the negotiated timeout, or 0 before the handshake.
-    pub fn timeout_ms(&self) -> i32 {
+    pub(crate) fn timeout_ms(&self) -> i32 {
         self.timeout_ms.unwrap_or(0)
     }
 
     /// Returns whether the handshake had the readOnly field.
-    pub fn knows_read_only(&self) -> bool {
+    pub(crate) fn knows_read_only(&self) -> bool {
         self.knows_read_only
     }
 

@@ -51,17 +51,17 @@ pub(super) struct ValueRefs {
 impl SharedValues {
     /// Returns the total length of the distinct values from `source`.
     #[inline]
-    pub fn bytes(&self, source: Source) -> usize {
+    pub(crate) fn bytes(&self, source: Source) -> usize {
         self.bytes[source as usize]
     }
 
     /// Returns whether an outbox has `value`, or the rest of it.
-    pub fn contains(&self, value: &[u8]) -> bool {
+    pub(crate) fn contains(&self, value: &[u8]) -> bool {
         self.by_end.contains_key(&value.as_ptr_range().end.addr())
     }
 
     /// Returns whether no value is counted.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_end.is_empty()
     }
 
@@ -87,7 +87,7 @@ impl SharedValues {
 
     /// Accounts for the values that have entered or left an outbox since the last call.
     #[inline]
-    pub fn update(&mut self, refs: &mut ValueRefs, outbox: &ReplyBuffer) {
+    pub(crate) fn update(&mut self, refs: &mut ValueRefs, outbox: &ReplyBuffer) {
         if !refs.ends.is_empty() || outbox.shared_values().len() > 0 {
             self.recount(refs, outbox);
         }
@@ -95,7 +95,7 @@ impl SharedValues {
 
     /// Stops counting the values of a buffer that is discarded.
     #[inline]
-    pub fn forget(&mut self, refs: &mut ValueRefs) {
+    pub(crate) fn forget(&mut self, refs: &mut ValueRefs) {
         refs.sent_before = 0;
         while let Some(end) = refs.ends.pop_front() {
             self.remove(end);

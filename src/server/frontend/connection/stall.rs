@@ -9,7 +9,7 @@ const TOP_UP_AFTER: Duration = Duration::from_millis(300);
 
 /// A client's transfer progress at one point in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Bytes of a large request that have arrived.
     pub arrived_bytes: usize,
     /// Bytes sent to the client since it connected.
@@ -25,7 +25,12 @@ pub(super) struct StallTimer(Option<(Progress, Instant)>);
 impl StallTimer {
     /// Returns the time since the last progress, or `None` without a transfer. `arrived_bytes` is set while a large
     /// request is being received.
-    pub fn check(&mut self, link: &dyn ClientLink, arrived_bytes: Option<usize>, now: Instant) -> Option<Duration> {
+    pub(crate) fn check(
+        &mut self,
+        link: &dyn ClientLink,
+        arrived_bytes: Option<usize>,
+        now: Instant,
+    ) -> Option<Duration> {
         let is_sending = link.pending_bytes() > 0;
         let socket_bytes = link.socket_bytes();
         if link.is_closed() || (!is_sending && socket_bytes == 0 && arrived_bytes.is_none()) {

@@ -11,7 +11,7 @@ const ZXID_AFTER_RESET: i64 = -1;
 
 /// The statistics of one connection.
 #[derive(Debug)]
-pub struct ConnStats {
+pub(crate) struct ConnStats {
     /// Frames read since connect or reset.
     pub received: u64,
     /// Frames written since connect or reset.
@@ -52,12 +52,12 @@ impl ConnStats {
     }
 
     /// Returns the abbreviation of the last operation that was answered.
-    pub fn last_op(&self) -> &'static str {
+    pub(crate) fn last_op(&self) -> &'static str {
         self.last_kind.map_or(NO_ABBREVIATION, RequestKind::abbreviation)
     }
 
     /// Resets everything except the time at which the connection was made.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = ConnStats {
             last_zxid: ZXID_AFTER_RESET,
             ..ConnStats::new(self.established)

@@ -14,7 +14,7 @@ use crate::mailbox::messages::ConnId;
 
 /// A frontend's connections.
 #[derive(Default)]
-pub struct ConnTable {
+pub(crate) struct ConnTable {
     /// The connections are boxed, so that free slots take little memory.
     slots: Vec<Option<Box<Conn>>>,
     /// The ids for new connections: one for each free slot, already with that slot's next generation.
@@ -27,22 +27,22 @@ pub struct ConnTable {
 
 impl ConnTable {
     /// Returns the number of connections, with or without a session.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Returns the number of sessions that have a connection here.
-    pub fn session_count(&self) -> usize {
+    pub(crate) fn session_count(&self) -> usize {
         self.by_session.len()
     }
 
     /// Returns the number of slots, including empty ones. Every connection's slot is below it.
-    pub fn slot_count(&self) -> usize {
+    pub(crate) fn slot_count(&self) -> usize {
         self.slots.len()
     }
 
     /// Reserves a slot, and stores the connection that `create` builds with its id.
-    pub fn insert(&mut self, create: impl FnOnce(ConnId) -> Conn) -> &Conn {
+    pub(crate) fn insert(&mut self, create: impl FnOnce(ConnId) -> Conn) -> &Conn {
         let id = match self.free.pop() {
             Some(id) => id,
             None => self.add_slot(),
@@ -56,12 +56,12 @@ impl ConnTable {
 
     /// Returns a connection, unless it has been removed.
     #[inline]
-    pub fn get(&mut self, id: ConnId) -> Option<&mut Conn> {
+    pub(crate) fn get(&mut self, id: ConnId) -> Option<&mut Conn> {
         self.in_slot(id.slot).filter(|conn| conn.id() == id)
     }
 
     /// Like [`get`](ConnTable::get), for callers that need several connections at once.
-    pub fn peek(&self, id: ConnId) -> Option<&Conn> {
+    pub(crate) fn peek(&self, id: ConnId) -> Option<&Conn> {
         let conn = self.slots.get(id.slot as usize)?.as_deref();
         conn.filter(|conn| conn.id() == id)
     }
@@ -73,17 +73,17 @@ impl ConnTable {
     }
 
     /// Iterates over the connections in the order of their slots.
-    pub fn iter(&self) -> impl Iterator<Item = &Conn> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Conn> {
         self.slots.iter().filter_map(Option::as_deref)
     }
 
     /// Iterates over the connections in the order of their slots, to change them.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
         self.slots.iter_mut().filter_map(Option::as_deref_mut)
     }
 
     /// Records that a connection serves `session`, instead of any earlier one.
-    pub fn bind(&mut self, session: SessionId, id: ConnId) {
+    pub(crate) fn bind(&mut self, session: SessionId, id: ConnId) {
         self.by_session.insert(session, id);
     }
 
@@ -94,7 +94,7 @@ impl ConnTable {
     }
 
     /// Removes a connection. Its slot stays reserved until [`free`](ConnTable::free).
-    pub fn remove(&mut self, id: ConnId) -> Option<Conn> {
+    pub(crate) fn remove(&mut self, id: ConnId) -> Option<Conn> {
         let conn = self.slots[id.slot as usize].take()?;
         assert_eq!(conn.id(), id, "only its own reader removes a connection");
         self.len -= 1;
@@ -105,7 +105,7 @@ impl ConnTable {
     }
 
     /// Makes the slot of a removed connection available, with the next generation.
-    pub fn free(&mut self, id: ConnId) {
+    pub(crate) fn free(&mut self, id: ConnId) {
         self.free.push(ConnId {
             generation: id.generation.wrapping_add(1),
             ..id
@@ -113,7 +113,7 @@ impl ConnTable {
     }
 
     /// Frees the memory that past bursts of requests and of connections have left behind.
-    pub fn trim(&mut self) {
+    pub(crate) fn trim(&mut self) {
         for conn in self.iter_mut() {
             conn.pipeline_mut().trim();
         }
@@ -123,7 +123,7 @@ impl ConnTable {
     }
 
     /// Asserts that the counts match the slots, and that each session finds a connection that has it.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         assert_eq!(self.len, self.iter().count());
         assert!(self.len + self.free.len() <= self.slots.len());
         for (session, id) in &self.by_session {

@@ -13,7 +13,7 @@ use crate::frontend::read::long_reply::LongReply;
 
 /// What a connection's next reply waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReplyWait {
+pub(crate) enum ReplyWait {
     /// A later turn.
     Turn,
     /// The client, which must first read what is in the outbox.
@@ -23,7 +23,7 @@ pub enum ReplyWait {
 }
 
 /// One or more unbuilt replies, oldest first.
-pub struct UnbuiltReplies {
+pub(crate) struct UnbuiltReplies {
     entries: VecDeque<Entry>,
     /// The output that follows the oldest reply.
     held: RefCell<ReplyBuffer>,
@@ -49,12 +49,12 @@ impl UnbuiltReplies {
     }
 
     /// Returns the number of replies.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// Returns the replies, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = &LongReply> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &LongReply> {
         self.entries.iter().map(|entry| &entry.reply)
     }
 

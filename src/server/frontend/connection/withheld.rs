@@ -28,7 +28,7 @@ pub(crate) struct Withheld {
 
 impl Withheld {
     /// Keeps an event until the next new identity.
-    pub fn insert(&mut self, kind: EventKind, path: &str) {
+    pub(crate) fn insert(&mut self, kind: EventKind, path: &str) {
         let previous = self.waiting.insert((path.into(), kind.to_wire()), kind);
         if previous.is_none() {
             self.bytes += EVENT_BYTES + path.len() as u64;
@@ -36,7 +36,7 @@ impl Withheld {
     }
 
     /// Returns the memory of the events.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 

@@ -57,7 +57,7 @@ impl WrongProtocol {
 
 /// The warning throttle state for each protocol.
 #[derive(Debug, Default)]
-pub struct WrongProtocolLog {
+pub(crate) struct WrongProtocolLog {
     /// Indexed by [`WrongProtocol`].
     last_warnings: [LastWarning; WrongProtocol::COUNT],
 }
@@ -70,7 +70,7 @@ struct LastWarning {
 
 impl WrongProtocolLog {
     /// Logs a connection that starts with the bytes `first` instead of a ConnectRequest.
-    pub fn warn(&mut self, peer: SocketAddr, first: [u8; 4], now: Instant) {
+    pub(crate) fn warn(&mut self, peer: SocketAddr, first: [u8; 4], now: Instant) {
         let protocol = WrongProtocol::of(first);
         if let Some(suppressed) = self.should_warn(protocol, now) {
             // The key for the number of suppressed warnings is part of the log format.

@@ -28,7 +28,7 @@ pub(crate) struct Conf {
 
 impl Directories {
     /// Returns the output of `dirs`.
-    pub fn measure(&self) -> String {
+    pub(crate) fn measure(&self) -> String {
         let data_bytes = host::directory_bytes(&self.data);
         let log_bytes = host::directory_bytes(&self.log);
         format!("datadir_size: {data_bytes}\nlogdir_size: {log_bytes}\n")
@@ -37,7 +37,7 @@ impl Directories {
 
 impl Conf {
     /// Returns the complete output.
-    pub fn measure(self) -> String {
+    pub(crate) fn measure(self) -> String {
         let mut text = self.before_data_size;
         setting(&mut text, "dataDirSize", host::directory_bytes(&self.directories.data));
         text.push_str(&self.before_log_size);

@@ -98,7 +98,7 @@ pub(crate) struct Browsing<'q> {
 
 impl<'q> Browsing<'q> {
     /// Reads the node and starts listing its children. A member that serves no reads fails with `NotReadOnly`.
-    pub fn begin(query: &'q NodeQuery, context: &Context) -> Result<Browsing<'q>, Code> {
+    pub(crate) fn begin(query: &'q NodeQuery, context: &Context) -> Result<Browsing<'q>, Code> {
         if context.mode == Mode::Idle {
             return Err(Code::NotReadOnly);
         }
@@ -132,7 +132,7 @@ impl<'q> Browsing<'q> {
     }
 
     /// Scans one slice of children. Returns false when done.
-    pub fn step(&mut self, context: &Context) -> bool {
+    pub(crate) fn step(&mut self, context: &Context) -> bool {
         let mut tree = context.tree.borrow_mut();
         tree.listing_step(self.listing, SLICE_NAMES, |name| {
             self.first.offer(name);
@@ -141,7 +141,7 @@ impl<'q> Browsing<'q> {
     }
 
     /// Looks up the selected children, and returns the result of the query.
-    pub fn end(self, context: &Context) -> NodeView {
+    pub(crate) fn end(self, context: &Context) -> NodeView {
         let tree = context.tree.borrow();
         let schemes = &context.settings.schemes;
         let FirstNames { query, names } = self.first;

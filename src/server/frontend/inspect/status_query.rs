@@ -43,7 +43,7 @@ pub(crate) struct Lane {
 
 impl Lane {
     /// Waits for the oldest request.
-    pub async fn next(&self) -> (Requester, FourLetterCommand) {
+    pub(crate) async fn next(&self) -> (Requester, FourLetterCommand) {
         loop {
             if let Some(request) = self.waiting.borrow_mut().pop_front() {
                 return request;
@@ -53,7 +53,7 @@ impl Lane {
     }
 
     /// Removes the waiting requests for `command`.
-    pub fn take_all(&self, command: FourLetterCommand) -> Vec<Requester> {
+    pub(crate) fn take_all(&self, command: FourLetterCommand) -> Vec<Requester> {
         let mut taken = Vec::new();
         let mut others = VecDeque::new();
         for (requester, requested) in self.waiting.take() {
@@ -106,12 +106,12 @@ pub(crate) enum Requester {
 
 impl StatusQueries {
     /// Returns whether no query waits for parts. Requests in a lane do not count.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
     /// Begins a query, or queues the request in its lane. Returns the requester as the error if the lane is full.
-    pub fn submit(
+    pub(crate) fn submit(
         &mut self,
         requester: Requester,
         command: FourLetterCommand,
@@ -140,7 +140,7 @@ impl StatusQueries {
     }
 
     /// Asks every role for its part of a new query.
-    pub fn begin(&mut self, requester: Requester, command: FourLetterCommand, context: &Context, now: Now) {
+    pub(crate) fn begin(&mut self, requester: Requester, command: FourLetterCommand, context: &Context, now: Now) {
         self.last_number = self.last_number.wrapping_add(1);
         let query = StatusQuery {
             number: self.last_number,

@@ -7,7 +7,7 @@ use std::ops::{AddAssign, SubAssign};
 
 /// Totals over queued requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Backlog {
+pub(crate) struct Backlog {
     /// Requests with a positive xid, which are those that ZooKeeper counts.
     pub requests: usize,
     /// Requests that write.

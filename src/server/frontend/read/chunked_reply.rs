@@ -10,7 +10,7 @@ use proto::jute::Writer;
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// A destination for the fields of a reply.
-pub trait Sink {
+pub(crate) trait Sink {
     /// Returns a writer that appends fields.
     fn writer(&mut self) -> Writer<'_>;
 
@@ -36,7 +36,7 @@ impl Sink for ReplyFrame<'_> {
 
 /// A reply that is being built in chunks.
 #[derive(Debug, Default)]
-pub struct ChunkedReply {
+pub(crate) struct ChunkedReply {
     /// The complete chunks, in order.
     closed: Vec<Bytes>,
     closed_bytes: usize,
@@ -46,12 +46,12 @@ pub struct ChunkedReply {
 
 impl ChunkedReply {
     /// Returns the length so far, in bytes.
-    pub fn len_bytes(&self) -> usize {
+    pub(crate) fn len_bytes(&self) -> usize {
         self.closed_bytes + self.open.len()
     }
 
     /// Returns the memory used, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.closed_bytes + self.open.capacity()
     }
 
@@ -74,7 +74,7 @@ impl ChunkedReply {
     }
 
     /// Appends all chunks to `frame`.
-    pub fn append_to(self, frame: &mut ReplyFrame<'_>) {
+    pub(crate) fn append_to(self, frame: &mut ReplyFrame<'_>) {
         for chunk in self.into_chunks() {
             frame.shared_raw(&chunk);
         }

@@ -42,7 +42,7 @@ enum Source {
 
 impl ListReply {
     /// Prepares the list of a node that exists in the current tree. It reserves, and a page has, at most `share_bytes`.
-    pub fn new(xid: i32, request: &ListRequest<'_>, tree: &Tree, share_bytes: usize) -> ListReply {
+    pub(crate) fn new(xid: i32, request: &ListRequest<'_>, tree: &Tree, share_bytes: usize) -> ListReply {
         let node = tree.get(&request.path).expect("the node was just found");
         let page = request.page.as_ref().map(|page| PageSelection::new(page, share_bytes));
         ListReply {
@@ -56,17 +56,17 @@ impl ListReply {
     }
 
     /// Returns the path of the node whose children are listed.
-    pub fn path(&self) -> &str {
+    pub(crate) fn path(&self) -> &str {
         &self.path
     }
 
     /// Returns whether the reply has begun, and is only one page of the list.
-    pub fn is_page(&self) -> bool {
+    pub(crate) fn is_page(&self) -> bool {
         self.page().is_some()
     }
 
     /// Returns the memory that is used or reserved, without that of a shared list.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let names_bytes = match &self.source {
             Source::Undecided(page) => page.as_ref().map_or(0, PageSelection::held_bytes),
             Source::Shared(_) => 0,
@@ -87,7 +87,7 @@ impl ListReply {
     }
 
     /// Writes one slice.
-    pub fn step(&mut self, point: &ReadPoint, context: &mut StepContext<'_>) -> Result<Step, StepError> {
+    pub(crate) fn step(&mut self, point: &ReadPoint, context: &mut StepContext<'_>) -> Result<Step, StepError> {
         if self.must_stream(context) {
             Probe::ListStreamed.reach();
             let mut tail = ChunkedReply::default();
@@ -114,7 +114,7 @@ impl ListReply {
     }
 
     /// Frees what the tree keeps for this reply.
-    pub fn release(self, point: &ReadPoint, tree: &mut Tree, lists: &mut SharedLists) {
+    pub(crate) fn release(self, point: &ReadPoint, tree: &mut Tree, lists: &mut SharedLists) {
         match self.source {
             Source::Undecided(_) => tree.close_view(point.view),
             Source::Shared(claim) => lists.leave(claim, tree),

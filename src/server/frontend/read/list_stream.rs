@@ -52,7 +52,14 @@ struct NameSlice {
 
 impl ListStream {
     /// Begins the list of a node that has `stat` at `point`.
-    pub fn new(tree: &mut Tree, path: &str, stat: &Stat, point: &ReadPoint, xid: i32, tail: ChunkedReply) -> Self {
+    pub(crate) fn new(
+        tree: &mut Tree,
+        path: &str,
+        stat: &Stat,
+        point: &ReadPoint,
+        xid: i32,
+        tail: ChunkedReply,
+    ) -> Self {
         let mut begin_pass = || PendingListing::new(tree, path, stat, ListFilter::All, point.clone());
         ListStream {
             xid,
@@ -66,17 +73,17 @@ impl ListStream {
     }
 
     /// Returns the memory in use, roughly.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         VISITED_BYTES + self.streaming.skipped_bytes()
     }
 
     /// Returns whether the slices produce output.
-    pub fn is_streaming(&self) -> bool {
+    pub(crate) fn is_streaming(&self) -> bool {
         matches!(self.pass, Pass::Streaming)
     }
 
     /// Measures or writes one slice. Only the first pass can fail.
-    pub fn step(&mut self, point: &ReadPoint, context: &mut StepContext<'_>) -> Result<Step, StepError> {
+    pub(crate) fn step(&mut self, point: &ReadPoint, context: &mut StepContext<'_>) -> Result<Step, StepError> {
         match &mut self.pass {
             Pass::Measuring(listing) => {
                 let slice = NameSlice::take(listing, context)?;
@@ -90,7 +97,7 @@ impl ListStream {
     }
 
     /// Ends the passes that are incomplete.
-    pub fn cancel(&self, tree: &mut Tree) {
+    pub(crate) fn cancel(&self, tree: &mut Tree) {
         if let Pass::Measuring(listing) = &self.pass {
             listing.cancel(tree);
         }

@@ -59,7 +59,7 @@ pub(super) struct ListVersion {
 
 impl ListVersion {
     /// Returns the version of the children of a node with this stat.
-    pub fn of(stat: &Stat) -> ListVersion {
+    pub(crate) fn of(stat: &Stat) -> ListVersion {
         ListVersion {
             czxid: stat.czxid,
             pzxid: stat.pzxid,
@@ -70,7 +70,7 @@ impl ListVersion {
 
 /// A listing in progress.
 #[derive(Debug)]
-pub struct PendingListing {
+pub(crate) struct PendingListing {
     point: ReadPoint,
     path: Box<str>,
     filter: ListFilter,
@@ -130,7 +130,7 @@ impl PendingListing {
     }
 
     /// Returns the memory used so far, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.names.encoded_bytes() + self.page.as_ref().map_or(0, PageSelection::held_bytes)
     }
 

@@ -45,19 +45,19 @@ pub(in crate::frontend) struct Execution<'t> {
 
 impl Execution<'_> {
     /// Returns the reply to a getData of a node that the client may read.
-    pub fn data(self, path: &str) -> LongReply {
+    pub(crate) fn data(self, path: &str) -> LongReply {
         let view = self.tree.open_view(&[Scope::node(path)]);
         self.reply(view, Content::Data(path.into()))
     }
 
     /// Returns the reply to a getACL.
-    pub fn acl(self, path: &str) -> LongReply {
+    pub(crate) fn acl(self, path: &str) -> LongReply {
         let view = self.tree.open_view(&[Scope::node(path)]);
         self.reply(view, Content::Acl(path.into()))
     }
 
     /// Returns the list of the children of a node that the client may read. A page has at most `share_bytes`.
-    pub fn list(self, xid: i32, request: &ListRequest<'_>, share_bytes: usize) -> LongReply {
+    pub(crate) fn list(self, xid: i32, request: &ListRequest<'_>, share_bytes: usize) -> LongReply {
         let filter = request.kind.filter().expect("it is a list");
         let view = self.tree.open_view(&[listing::scope_of(&request.path, filter)]);
         let list = ListReply::new(xid, request, self.tree, share_bytes);
@@ -65,7 +65,7 @@ impl Execution<'_> {
     }
 
     /// Returns the reply to a multiRead. The metrics already include its first `recorded` reads.
-    pub fn multi_read(
+    pub(crate) fn multi_read(
         self,
         xid: i32,
         body: &[u8],
@@ -90,12 +90,12 @@ impl Execution<'_> {
 
 impl LongReply {
     /// Returns the state of the tree that the reply reflects.
-    pub fn point(&self) -> &ReadPoint {
+    pub(crate) fn point(&self) -> &ReadPoint {
         &self.point
     }
 
     /// Returns the memory that is used or reserved so far, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let content_bytes = match &self.content {
             Content::Data(path) | Content::Acl(path) => path.len(),
             Content::List(list) => list.held_bytes(),
@@ -133,7 +133,7 @@ impl LongReply {
     }
 
     /// Writes one slice.
-    pub fn step(&mut self, context: &mut StepContext<'_>) -> Result<Step, StepError> {
+    pub(crate) fn step(&mut self, context: &mut StepContext<'_>) -> Result<Step, StepError> {
         let ReadPoint { view, identities, .. } = &self.point;
         let mut record = ChunkedReply::default();
         let stat = match &mut self.content {
@@ -157,7 +157,7 @@ impl LongReply {
     }
 
     /// Frees what the tree keeps for this reply.
-    pub fn release(self, tree: &mut Tree, lists: &mut SharedLists) {
+    pub(crate) fn release(self, tree: &mut Tree, lists: &mut SharedLists) {
         match self.content {
             Content::Data(_) | Content::Acl(_) => tree.close_view(self.point.view),
             Content::List(list) => list.release(&self.point, tree, lists),

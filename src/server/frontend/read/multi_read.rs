@@ -172,7 +172,7 @@ impl TreeView<'_> {
 
 /// A multiRead in progress.
 #[derive(Debug)]
-pub struct PendingMultiRead {
+pub(crate) struct PendingMultiRead {
     xid: i32,
     /// The current read, if it is a list that takes slices.
     listing: Option<Box<PendingListing>>,
@@ -233,7 +233,7 @@ impl PendingMultiRead {
     }
 
     /// Returns the memory used so far, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let listing_bytes = self.listing.as_deref().map_or(0, PendingListing::held_bytes);
         let buffered_bytes = match &self.pass {
             Pass::Measuring { buffered, .. } => buffered.held_bytes(),

@@ -6,7 +6,7 @@ use super::chunked_reply::{ChunkedReply, Sink};
 
 /// A complete list of names.
 #[derive(Debug)]
-pub struct Names {
+pub(crate) struct Names {
     count: usize,
     chunks: Vec<Bytes>,
     encoded_bytes: usize,
@@ -14,7 +14,7 @@ pub struct Names {
 
 /// A list of names that is being encoded.
 #[derive(Debug, Default)]
-pub struct NamesBuilder {
+pub(crate) struct NamesBuilder {
     count: usize,
     encoded: ChunkedReply,
 }
@@ -26,7 +26,7 @@ impl Names {
     }
 
     /// Writes the list, and returns the sum of the names' lengths.
-    pub fn put(&self, out: &mut impl Sink) -> usize {
+    pub(crate) fn put(&self, out: &mut impl Sink) -> usize {
         out.writer().count(Some(self.count));
         self.put_without_count(out);
         self.encoded_bytes - self.count * size_of::<i32>()
@@ -48,14 +48,14 @@ impl NamesBuilder {
 
     /// Appends a name.
     #[inline]
-    pub fn push(&mut self, name: &str) {
+    pub(crate) fn push(&mut self, name: &str) {
         self.encoded.writer().string(Some(name));
         self.encoded.end_slice();
         self.count += 1;
     }
 
     /// Ends the list.
-    pub fn finish(self) -> Names {
+    pub(crate) fn finish(self) -> Names {
         Names {
             count: self.count,
             encoded_bytes: self.encoded.len_bytes(),

@@ -11,7 +11,7 @@ const NAME_OVERHEAD_BYTES: usize = 32;
 
 /// The names that belong to the page so far.
 #[derive(Debug)]
-pub struct PageSelection {
+pub(crate) struct PageSelection {
     after: Box<str>,
     bytes_max: usize,
     names: BinaryHeap<Box<str>>,
@@ -23,7 +23,7 @@ pub struct PageSelection {
 
 impl PageSelection {
     /// Begins the page that a client has requested, using at most `bytes_max` of memory or one name.
-    pub fn new(page: &ChildPage<'_>, bytes_max: usize) -> PageSelection {
+    pub(crate) fn new(page: &ChildPage<'_>, bytes_max: usize) -> PageSelection {
         Probe::LaterPageSelected.reach_if(!page.after.is_empty());
         let bytes_max = bytes_max.min(page.len_max as usize);
         PageSelection {
@@ -36,7 +36,7 @@ impl PageSelection {
     }
 
     /// Adds a name if it may belong to the page, and drops the highest names until the page fits its limit.
-    pub fn offer(&mut self, name: &str) {
+    pub(crate) fn offer(&mut self, name: &str) {
         let is_on_earlier_page = name <= &*self.after;
         if is_on_earlier_page || self.ceiling.as_deref().is_some_and(|ceiling| name >= ceiling) {
             return;
@@ -49,19 +49,19 @@ impl PageSelection {
     }
 
     /// Removes the highest selected name.
-    pub fn pop(&mut self) -> Option<Box<str>> {
+    pub(crate) fn pop(&mut self) -> Option<Box<str>> {
         let name = self.names.pop()?;
         self.bytes -= NAME_OVERHEAD_BYTES + name.len();
         Some(name)
     }
 
     /// Whether a name was left for a later page.
-    pub fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         self.ceiling.is_some()
     }
 
     /// Returns the memory of the selection, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.after.len() + self.bytes
     }
 }

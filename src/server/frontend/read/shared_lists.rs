@@ -30,7 +30,7 @@ type ListKey = (Box<str>, ListVersion);
 
 /// The lists that a frontend is building, and those that it has recently sent.
 #[derive(Default)]
-pub struct SharedLists {
+pub(crate) struct SharedLists {
     builds: BTreeMap<ListKey, Build>,
     /// The sum of the builds' `reserved_bytes`.
     reserved_bytes: usize,
@@ -63,7 +63,7 @@ struct Recent {
 
 impl Claim {
     /// Returns the names, once they are complete.
-    pub fn names(&self) -> Option<Rc<Names>> {
+    pub(crate) fn names(&self) -> Option<Rc<Names>> {
         self.names.get().cloned()
     }
 }

@@ -12,7 +12,7 @@ use super::shared_lists::SharedLists;
 pub(crate) const STEP_UNITS: u64 = 128;
 
 /// The parts of a frontend that a long reply uses.
-pub struct StepContext<'a> {
+pub(crate) struct StepContext<'a> {
     pub tree: &'a mut Tree,
     pub schemes: &'a Schemes,
     pub lists: &'a mut SharedLists,
@@ -26,7 +26,7 @@ pub struct StepContext<'a> {
 }
 
 /// The result of one slice.
-pub enum Step {
+pub(crate) enum Step {
     /// Nothing can be sent yet.
     Pending,
     /// The whole record, which follows the reply's header.
@@ -38,7 +38,7 @@ pub enum Step {
 }
 
 /// Why a long reply fails. Nothing of it has been sent.
-pub enum StepError {
+pub(crate) enum StepError {
     /// The request fails with this code.
     Refused(Code),
     /// The reply exceeds a frame, or a list in it exceeds the memory of all connections.

@@ -20,7 +20,7 @@ const XIDS_PER_UNIT: usize = 16;
 
 /// The state of a resume, from its first request until the reply to its last.
 #[derive(Debug, Default)]
-pub struct Replay {
+pub(crate) struct Replay {
     /// Changes after this zxid have yet to be replayed. `None` if no watch was restored.
     events_after: Option<Zxid>,
     /// Results after this zxid have yet to be searched. `None` if no write was listed.
@@ -32,7 +32,7 @@ pub struct Replay {
 
 impl Replay {
     /// Returns the memory that it uses, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         // A hash table has one control byte per slot.
         self.write_xids.capacity() * (size_of::<i32>() + 1)
     }

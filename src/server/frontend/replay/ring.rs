@@ -32,7 +32,7 @@ const ACLS_SEARCHED_MAX: usize = 8;
 
 /// The outcomes of the most recent transactions.
 #[derive(Debug)]
-pub struct ResultRing {
+pub(crate) struct ResultRing {
     limit_bytes: usize,
     /// Whether the tree is known to contain exactly the transactions up to its zxid. The ring records only while that
     /// holds. A ZooKeeper leader's snapshot may already contain parts of later transactions, and applying those
@@ -48,13 +48,13 @@ pub struct ResultRing {
 
 /// The outcome of one transaction.
 #[derive(Clone, Copy)]
-pub struct Outcome<'r> {
+pub(crate) struct Outcome<'r> {
     chunk: &'r Chunk,
     entry: &'r Entry,
 }
 
 /// The reply to a write.
-pub struct Reply<'r> {
+pub(crate) struct Reply<'r> {
     /// The write's xid, zxid and error code.
     pub header: ReplyHeader,
     /// The encoded record that follows the header.
@@ -63,7 +63,7 @@ pub struct Reply<'r> {
 
 impl ResultRing {
     /// Creates a ring that does not record yet. With a limit of 0 it never does.
-    pub fn new(limit_bytes: usize, is_tree_exact: bool) -> ResultRing {
+    pub(crate) fn new(limit_bytes: usize, is_tree_exact: bool) -> ResultRing {
         ResultRing {
             limit_bytes,
             is_tree_exact,
@@ -75,7 +75,7 @@ impl ResultRing {
     }
 
     /// Starts recording after the `applied` zxid, if it can and has not started yet. Returns whether it records.
-    pub fn start(&mut self, applied: Zxid) -> bool {
+    pub(crate) fn start(&mut self, applied: Zxid) -> bool {
         if self.floor.is_none() && self.is_tree_exact && self.limit_bytes > 0 {
             self.floor = Some(applied);
         }
@@ -83,7 +83,7 @@ impl ResultRing {
     }
 
     /// Forgets everything, and cannot start again before [`on_caught_up`](ResultRing::on_caught_up).
-    pub fn on_tree_replaced(&mut self) {
+    pub(crate) fn on_tree_replaced(&mut self) {
         *self = ResultRing::new(self.limit_bytes, INEXACT_TREE);
     }
 
@@ -93,17 +93,17 @@ impl ResultRing {
     }
 
     /// Returns the zxid after which the ring has every outcome, or `None` if it does not record.
-    pub fn floor(&self) -> Option<Zxid> {
+    pub(crate) fn floor(&self) -> Option<Zxid> {
         self.floor
     }
 
     /// Returns the memory that it uses, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.closed.capacity() * size_of::<Chunk>() + self.closed_bytes + self.open.held_bytes()
     }
 
     /// Records a transaction that has just been applied. The ring must have started.
-    pub fn record(&mut self, txn: &Txn, result: &OpResult<'_>, effects: &Effects) {
+    pub(crate) fn record(&mut self, txn: &Txn, result: &OpResult<'_>, effects: &Effects) {
         if is_moved(result) {
             return;
         }
@@ -125,7 +125,7 @@ impl ResultRing {
     }
 
     /// Returns the outcomes after `zxid` in order, or `None` if some of them are missing.
-    pub fn after(&self, zxid: Zxid) -> Option<impl Iterator<Item = Outcome<'_>>> {
+    pub(crate) fn after(&self, zxid: Zxid) -> Option<impl Iterator<Item = Outcome<'_>>> {
         if zxid < self.floor? {
             return None;
         }
@@ -137,12 +137,12 @@ impl ResultRing {
 
 impl<'r> Outcome<'r> {
     /// Returns the transaction's zxid.
-    pub fn zxid(self) -> Zxid {
+    pub(crate) fn zxid(self) -> Zxid {
         self.entry.zxid
     }
 
     /// Returns the changed nodes in firing order.
-    pub fn changes(self) -> impl Iterator<Item = NodeChange<'r>> {
+    pub(crate) fn changes(self) -> impl Iterator<Item = NodeChange<'r>> {
         let Chunk {
             changes, paths, acls, ..
         } = self.chunk;
@@ -155,7 +155,7 @@ impl<'r> Outcome<'r> {
     }
 
     /// Returns the reply, if the transaction is a write of `session`.
-    pub fn reply_to(self, session: SessionId) -> Option<Reply<'r>> {
+    pub(crate) fn reply_to(self, session: SessionId) -> Option<Reply<'r>> {
         let entry = self.entry;
         if entry.session != session {
             return None;

@@ -35,7 +35,7 @@ enum Outcome {
 
 impl Responder<'_> {
     /// Continues a connection whose wait has ended.
-    pub fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.conn.end_reply_wait();
         if self.conn.link().is_closed() {
             return;

@@ -30,7 +30,7 @@ use crate::mailbox::messages::ConnId;
 
 /// The connections whose replies wait, and what this turn has spent on replies that have waited.
 #[derive(Default)]
-pub struct ReplySchedule {
+pub(crate) struct ReplySchedule {
     for_turn: VecDeque<ConnId>,
     for_memory: VecDeque<ConnId>,
     /// The connection that has just left the queue for memory, and so does not have to queue for its next reply.
@@ -47,7 +47,7 @@ impl ReplySchedule {
     }
 
     /// Returns the connection that continues next, unless this turn has done enough.
-    pub fn pop(&mut self, budget: &MemoryBudget) -> Option<ConnId> {
+    pub(crate) fn pop(&mut self, budget: &MemoryBudget) -> Option<ConnId> {
         let follows_admission = self.admitted.take().is_some();
         if self.is_spent() {
             return None;
@@ -65,7 +65,7 @@ impl ReplySchedule {
     }
 
     /// Continues a connection whose outbox has become empty, if it has waited for that.
-    pub fn on_drained(&mut self, conn: &mut Conn) {
+    pub(crate) fn on_drained(&mut self, conn: &mut Conn) {
         if conn.reply_wait() == Some(ReplyWait::Client) {
             self.overdraft.take_if(|id| *id == conn.id());
             conn.end_reply_wait();
@@ -99,7 +99,7 @@ impl ReplySchedule {
     }
 
     /// Asserts the invariant.
-    pub fn check(&self, conns: &ConnTable) {
+    pub(crate) fn check(&self, conns: &ConnTable) {
         for conn in conns.iter().filter(|conn| !conn.link().is_closed()) {
             let has_work = conn.unbuilt().is_some() || conn.pipeline().next_read().is_some();
             assert!(!has_work || conn.reply_wait().is_some(), "a reply waits for nothing");

@@ -19,7 +19,7 @@ use crate::mailbox::messages::Committed;
 
 /// What a frontend records about replies besides its metrics.
 #[derive(Default)]
-pub struct ReplyStats {
+pub(crate) struct ReplyStats {
     /// Reads answered in this turn.
     reads: u64,
     /// Set from the first pass of a turn until the passes are recorded.
@@ -51,7 +51,7 @@ struct Passes {
 
 /// A frontend's last reply, for the thread dump.
 #[derive(Clone, Copy)]
-pub struct LastReply {
+pub(crate) struct LastReply {
     pub kind: RequestKind,
     pub sent: Millis,
 }

@@ -34,7 +34,7 @@ enum ReplyFormat<'a> {
 impl Responder<'_> {
     /// Adds one of ZooKeeper's writes to the pipeline, and sends it to the replica.
     #[inline]
-    pub fn submit_write(&mut self, request: RequestContext, opcode: OpCode, body: Bytes) {
+    pub(crate) fn submit_write(&mut self, request: RequestContext, opcode: OpCode, body: Bytes) {
         let reply_to = self.submit(request, body.len());
         // In an ensemble, `restore_create2` needs the body for the reply.
         if opcode == OpCode::Multi && self.context.mode != Mode::Standalone {
@@ -58,7 +58,7 @@ impl Responder<'_> {
     }
 
     /// Answers a write that has just been applied, and the requests that waited for it.
-    pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
+    pub(crate) fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
         let Some((permit, kept_body)) = self.conn.pipeline_mut().on_committed(request_id) else {
             // An earlier request is unanswered, so this reply cannot be sent in order. The connection closes when the
             // pipeline reaches this write, and further requests would get no reply either.

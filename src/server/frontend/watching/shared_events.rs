@@ -102,7 +102,7 @@ impl Stream {
 
 impl SharedEvents {
     /// Encodes the events for all `changes` of the transaction `zxid`. The first change is then the current one.
-    pub fn encode(changes: &[NodeChange<'_>], zxid: Zxid) -> SharedEvents {
+    pub(crate) fn encode(changes: &[NodeChange<'_>], zxid: Zxid) -> SharedEvents {
         let nodes = changes.iter().map(|change| Some(Subject::of_node(change)));
         let of_nodes = Stream::encode(0, zxid, nodes);
         let parents = changes.iter().map(Subject::of_parent);
@@ -117,7 +117,7 @@ impl SharedEvents {
     }
 
     /// Continues with the next change.
-    pub fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         self.current += 1;
     }
 
@@ -182,7 +182,7 @@ impl SharedEvents {
     }
 
     /// Ends all runs.
-    pub fn finish(self, conns: &mut ConnTable, sender: &mut Sender<'_>) {
+    pub(crate) fn finish(self, conns: &mut ConnTable, sender: &mut Sender<'_>) {
         for id in &self.listeners {
             let conn = conns
                 .get(*id)

@@ -30,7 +30,7 @@ pub(super) struct PositionsFile<D> {
 
 impl<D: Disk> PositionsFile<D> {
     /// Reads the file in `dir`, if there is one.
-    pub fn open(disk: D, dir: PathBuf, now: Instant) -> PositionsFile<D> {
+    pub(crate) fn open(disk: D, dir: PathBuf, now: Instant) -> PositionsFile<D> {
         let path = dir.join(NAME);
         let saved = match mirrored::read(&disk, &path) {
             Ok(Contents::Value { value, .. }) => decode(&value),
@@ -53,12 +53,12 @@ impl<D: Disk> PositionsFile<D> {
     }
 
     /// Returns the positions in the file.
-    pub fn positions(&self) -> &[BackupPosition] {
+    pub(crate) fn positions(&self) -> &[BackupPosition] {
         &self.saved
     }
 
     /// Saves `positions` at once if one of them needs log that the file does not keep, and otherwise at intervals.
-    pub async fn update(&mut self, positions: Vec<BackupPosition>, now: Instant) {
+    pub(crate) async fn update(&mut self, positions: Vec<BackupPosition>, now: Instant) {
         let is_urgent = !self.is_failing && !positions.iter().all(|position| self.covers(*position));
         let is_due = now.duration_since(self.attempted) >= SAVE_INTERVAL;
         if positions == self.saved || !(is_urgent || is_due) {

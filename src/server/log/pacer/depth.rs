@@ -70,7 +70,7 @@ pub(super) struct Depth {
 
 impl Depth {
     /// Returns the depth for a disk that has not been measured.
-    pub fn new(path: CommitPath) -> Depth {
+    pub(crate) fn new(path: CommitPath) -> Depth {
         Depth {
             limit: 2,
             path,
@@ -83,7 +83,7 @@ impl Depth {
     }
 
     /// Returns the most writes that may be in flight.
-    pub fn limit(&self) -> usize {
+    pub(crate) fn limit(&self) -> usize {
         self.limit
     }
 
@@ -105,7 +105,7 @@ impl Depth {
 
     /// Records the end of any write, at the time `elapsed` after the previous end. If `is_held`, its batch has to wait
     /// for a late write.
-    pub fn on_progress(&mut self, elapsed: f64, is_held: bool, now: Instant) {
+    pub(crate) fn on_progress(&mut self, elapsed: f64, is_held: bool, now: Instant) {
         // Only writes that overlap can show whether the disk has changed.
         if self.limit == 1 {
             return self.raise_if_due(now);

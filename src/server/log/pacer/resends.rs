@@ -26,7 +26,7 @@ pub(super) struct Resends {
 
 impl Resends {
     /// Returns when a write that is late from `late_at` on may get a copy, or `None` if there have been too many.
-    pub fn earliest(&self, late_at: Instant) -> Option<Instant> {
+    pub(crate) fn earliest(&self, late_at: Instant) -> Option<Instant> {
         if self.owed_writes > (BURST - 1) * WRITES_PER_COPY {
             return None;
         }
@@ -37,13 +37,13 @@ impl Resends {
     }
 
     /// Records the start of a copy.
-    pub fn on_sent(&mut self, now: Instant) {
+    pub(crate) fn on_sent(&mut self, now: Instant) {
         self.owed_writes += WRITES_PER_COPY;
         self.sent_at = Some(now);
     }
 
     /// Records that a batch is stored. A write is late after the time `late`.
-    pub fn on_stored(&mut self, by: WrittenBy, late: Duration, now: Instant) {
+    pub(crate) fn on_stored(&mut self, by: WrittenBy, late: Duration, now: Instant) {
         self.owed_writes = self.owed_writes.saturating_sub(1);
         let is_copy_late = self.sent_at.is_some_and(|sent_at| now > sent_at + late);
         match by {

@@ -31,17 +31,17 @@ pub(super) struct WriteTime {
 
 impl WriteTime {
     /// Returns the usual duration of a write.
-    pub fn usual(&self) -> Duration {
+    pub(crate) fn usual(&self) -> Duration {
         self.usual
     }
 
     /// Returns the time after which a write is late, or `None` before the first sample.
-    pub fn late(&self) -> Option<Duration> {
+    pub(crate) fn late(&self) -> Option<Duration> {
         (!self.usual.is_zero()).then(|| self.usual.mul_f64(LATE_FACTOR))
     }
 
     /// Returns whether the disk is slow enough for writes to overlap.
-    pub fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.slow_samples >= SAMPLES
     }
 

@@ -17,7 +17,7 @@ use storage::scrub::verify_snapshot;
 const SET_ASIDE_NAME: &str = "damaged-snapshot";
 
 /// Returns the seq and path of each snapshot in `dir`, newest first.
-pub async fn list(disk: &impl Disk, dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+pub(crate) async fn list(disk: &impl Disk, dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let listed = disk.list(dir).await;
     let entries = listed.map_err(|error| io::Error::other(format!("cannot list {}: {error}", dir.display())))?;
 

@@ -9,7 +9,7 @@ use ids::Zxid;
 
 /// The syncs that cover transactions still to be announced, oldest first.
 #[derive(Debug, Default)]
-pub struct SyncHistory {
+pub(crate) struct SyncHistory {
     entries: VecDeque<Entry>,
 }
 
@@ -22,7 +22,7 @@ struct Entry {
 
 /// A completed sync of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CompletedSync {
+pub(crate) struct CompletedSync {
     /// When it completed.
     pub at: Instant,
     /// How long it took.
@@ -31,7 +31,7 @@ pub struct CompletedSync {
 
 impl SyncHistory {
     /// Records that `sync` made all transactions up to `upto` durable.
-    pub fn record(&mut self, upto: Zxid, sync: CompletedSync) {
+    pub(crate) fn record(&mut self, upto: Zxid, sync: CompletedSync) {
         // After a truncation, the log continues from a lower zxid.
         while self.entries.back().is_some_and(|newest| newest.upto >= upto) {
             self.entries.pop_back();
@@ -41,7 +41,7 @@ impl SyncHistory {
 
     /// Returns the sync that made `zxid` durable, or `None` if there is none yet. Must be called in zxid order,
     /// because it discards the syncs that cover only earlier transactions.
-    pub fn find(&mut self, zxid: Zxid) -> Option<CompletedSync> {
+    pub(crate) fn find(&mut self, zxid: Zxid) -> Option<CompletedSync> {
         while self.entries.front().is_some_and(|oldest| oldest.upto < zxid) {
             self.entries.pop_front();
         }

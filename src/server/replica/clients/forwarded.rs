@@ -10,7 +10,7 @@ use crate::mailbox::messages::{NewSession, ReplyTo, Write};
 /// A forwarded request that the leader answers with a transaction. This member keeps the request until that transaction
 /// is announced, so that it can send the request to the next leader if the current one is lost.
 #[derive(Debug)]
-pub enum ForwardedOp {
+pub(crate) enum ForwardedOp {
     /// A client's write.
     Write(Write),
     /// A client closes its session.
@@ -47,7 +47,7 @@ impl ForwardedOp {
 
 /// How a transaction relates to the forwarded requests of its session.
 #[derive(Clone, Copy, Debug)]
-pub enum Match {
+pub(crate) enum Match {
     /// The transaction is the result of the oldest request. Holds where to reply, if a client waits for it.
     Oldest(Option<ReplyTo>),
     /// The transaction has the cxid of a later request, so the client can no longer be answered in order.
@@ -58,7 +58,7 @@ pub enum Match {
 
 /// The forwarded requests that wait for their transactions.
 #[derive(Default)]
-pub struct Forwarded {
+pub(crate) struct Forwarded {
     /// The requests of each session, oldest first. No queue is empty.
     by_session: HashMap<SessionId, VecDeque<ForwardedOp>>,
     /// The sessions that have had no result since their requests were last repeated to the same leader.
@@ -67,22 +67,22 @@ pub struct Forwarded {
 
 impl Forwarded {
     /// Whether no request waits for its transaction.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_session.is_empty()
     }
 
     /// Records that `op` was forwarded, after the session's earlier requests.
-    pub fn push(&mut self, session: SessionId, op: ForwardedOp) {
+    pub(crate) fn push(&mut self, session: SessionId, op: ForwardedOp) {
         self.by_session.entry(session).or_default().push_back(op);
     }
 
     /// Whether a session has an unanswered request.
-    pub fn contains(&self, session: SessionId) -> bool {
+    pub(crate) fn contains(&self, session: SessionId) -> bool {
         self.by_session.contains_key(&session)
     }
 
     /// Whether a session's last unanswered request closes it.
-    pub fn is_closing(&self, session: SessionId) -> bool {
+    pub(crate) fn is_closing(&self, session: SessionId) -> bool {
         let last = self.by_session.get(&session).and_then(VecDeque::back);
         matches!(last, Some(ForwardedOp::Close { .. }))
     }
@@ -97,7 +97,7 @@ impl Forwarded {
     }
 
     /// Returns the sessions that have unanswered requests.
-    pub fn sessions(&self) -> Vec<SessionId> {
+    pub(crate) fn sessions(&self) -> Vec<SessionId> {
         let mut sessions: Vec<_> = self.by_session.keys().copied().collect();
         sessions.sort_unstable_by_key(|session| session.to_i64());
         sessions
@@ -113,7 +113,7 @@ impl Forwarded {
     }
 
     /// Returns the sessions whose handshake waits for their creation.
-    pub fn opening(&self) -> Vec<SessionId> {
+    pub(crate) fn opening(&self) -> Vec<SessionId> {
         let mut opening = Vec::new();
         for (session, ops) in &self.by_session {
             if let Some(ForwardedOp::CreateSession { reply_to: Some(_), .. }) = ops.front() {
@@ -125,7 +125,7 @@ impl Forwarded {
     }
 
     /// Forgets the requests of a session, and returns those that a client waits for.
-    pub fn discard(&mut self, session: SessionId) -> impl Iterator<Item = ReplyTo> + use<> {
+    pub(crate) fn discard(&mut self, session: SessionId) -> impl Iterator<Item = ReplyTo> + use<> {
         self.repeated.remove(&session);
         let ops = self.by_session.remove(&session).unwrap_or_default();
         ops.into_iter().filter_map(|op| op.reply_to())

@@ -17,7 +17,7 @@ use crate::replica::sessions::pending::Resumption;
 
 /// Waits for the result of a sync.
 #[derive(Debug)]
-pub enum SyncWaiter {
+pub(crate) enum SyncWaiter {
     /// A client's request.
     Client(ReplyTo),
     /// A backup, which receives the last applied zxid.
@@ -40,7 +40,7 @@ pub enum SyncWaiter {
 
 /// A sync that waits until a quorum has confirmed the leader.
 #[derive(Debug)]
-pub struct UnconfirmedSync {
+pub(crate) struct UnconfirmedSync {
     /// The id of the confirmation round that the sync waits for. In such a round, a quorum confirms that it still
     /// follows this leader (`zab::leader`).
     pub round: u64,
@@ -51,7 +51,7 @@ pub struct UnconfirmedSync {
 
 /// A sync that waits until this server has announced the transactions that precede it.
 #[derive(Debug)]
-pub struct ApplyingSync {
+pub(crate) struct ApplyingSync {
     /// The last zxid that must be announced before the sync is answered.
     pub upto: Zxid,
     pub waiter: SyncWaiter,
@@ -59,7 +59,7 @@ pub struct ApplyingSync {
 
 /// The syncs in each stage, oldest first.
 #[derive(Debug, Default)]
-pub struct Syncs {
+pub(crate) struct Syncs {
     /// On a learner, those that wait for the leader's reply.
     pub forwarded: VecDeque<SyncWaiter>,
     /// On the leader, those that wait for a confirmation round.
@@ -70,12 +70,12 @@ pub struct Syncs {
 
 impl Syncs {
     /// Returns the number of syncs in all stages.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.forwarded.len() + self.unconfirmed.len() + self.applying.len()
     }
 
     /// Whether no sync is unanswered.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -119,7 +119,7 @@ impl Syncs {
     /// Takes all syncs, oldest first, so that the caller can repeat them in a new term. They cannot simply keep
     /// waiting: their confirmation rounds ended with the old term, and the proposals that they wait for may have been
     /// discarded.
-    pub fn take_all(&mut self) -> impl Iterator<Item = SyncWaiter> + use<> {
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = SyncWaiter> + use<> {
         let Syncs {
             forwarded,
             unconfirmed,

@@ -15,7 +15,7 @@ const POSTPONED_MAX: usize = 64;
 
 /// The requests that wait for the tree, oldest first.
 #[derive(Debug, Default)]
-pub struct Postponed {
+pub(crate) struct Postponed {
     requests: VecDeque<PostponedRequest>,
 }
 
@@ -28,12 +28,12 @@ struct PostponedRequest {
 
 impl Postponed {
     /// Returns whether another request may be postponed.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.requests.len() < POSTPONED_MAX
     }
 
     /// Postpones a request until the tree has the transaction `awaited`.
-    pub fn push(&mut self, envelope: ControlEnvelope, awaited: Zxid) {
+    pub(crate) fn push(&mut self, envelope: ControlEnvelope, awaited: Zxid) {
         self.requests.push_back(PostponedRequest { awaited, envelope });
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// Why a control request is not executed.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     #[error("too many status requests are in progress; try again")]
     TooManyStatusRequests,
     #[error("the request is too large for another member; pass fewer credentials")]
@@ -67,7 +67,7 @@ pub enum Refusal {
 
 /// What a member without support for control requests runs.
 #[derive(Clone, Copy, Debug)]
-pub enum Program {
+pub(crate) enum Program {
     OlderRingkeeper,
     ZooKeeper,
 }
@@ -75,14 +75,14 @@ pub enum Program {
 /// A member that cannot take over as leader.
 #[derive(Debug, thiserror::Error)]
 #[error("member {member} {obstacle}")]
-pub struct Unfit {
+pub(crate) struct Unfit {
     pub member: i64,
     pub obstacle: Obstacle,
 }
 
 /// Why a member cannot take over. The text continues a sentence whose subject is the member.
 #[derive(Debug, thiserror::Error)]
-pub enum Obstacle {
+pub(crate) enum Obstacle {
     #[error("is an observer, which cannot lead")]
     Observer,
     #[error("has weight 0, so it cannot lead")]

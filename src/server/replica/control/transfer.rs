@@ -23,7 +23,7 @@ const CONFIRMATION_TIMEOUT_MS: i64 = 2_000;
 
 /// A request for a transfer that has no reply yet.
 #[derive(Debug)]
-pub struct PendingTransfer {
+pub(crate) struct PendingTransfer {
     envelope: ControlEnvelope,
     /// On the protocol's clock.
     deadline: Millis,
@@ -31,18 +31,18 @@ pub struct PendingTransfer {
 
 impl PendingTransfer {
     /// Starts to wait with the request for a transfer in `envelope`.
-    pub fn new(envelope: ControlEnvelope, now: Millis) -> PendingTransfer {
+    pub(crate) fn new(envelope: ControlEnvelope, now: Millis) -> PendingTransfer {
         let deadline = now.plus(CONFIRMATION_TIMEOUT_MS);
         PendingTransfer { envelope, deadline }
     }
 
     /// Returns the envelope of the request.
-    pub fn envelope(&self) -> &ControlEnvelope {
+    pub(crate) fn envelope(&self) -> &ControlEnvelope {
         &self.envelope
     }
 
     /// Returns the handover that the request would start, or `None` while `confirm` waits for a voter.
-    pub fn decide(
+    pub(crate) fn decide(
         &self,
         member: &mut Member,
         state: &ReplicaState,
@@ -89,7 +89,7 @@ impl PendingTransfer {
 }
 
 /// Starts the handover that [`PendingTransfer::decide`] has accepted.
-pub fn start(member: &mut Member, successor: Sid) {
+pub(crate) fn start(member: &mut Member, successor: Sid) {
     tracing::info!(successor = successor.to_u64(), "transferring leadership on request");
     monitor::notify(|monitor| monitor.on_successor_chosen(successor));
     member.input(|peer, clock, out| peer.hand_over_to(successor, clock, out));

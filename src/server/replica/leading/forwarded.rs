@@ -21,7 +21,7 @@ use crate::replica::sessions::{LearnerLink, Owner};
 
 impl Leading<'_> {
     /// Handles a request that a learner has forwarded.
-    pub fn on_request(&mut self, learner: LearnerLink, request: &ForwardedRequest) {
+    pub(crate) fn on_request(&mut self, learner: LearnerLink, request: &ForwardedRequest) {
         if self.is_leaving(learner.link) {
             return;
         }

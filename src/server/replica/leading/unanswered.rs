@@ -11,7 +11,7 @@ use crate::replica::clients::forwarded::ForwardedOp;
 
 /// The requests that this leader has ordered or is preparing.
 #[derive(Default)]
-pub struct Unanswered {
+pub(crate) struct Unanswered {
     requests: VecDeque<Ordered>,
 }
 
@@ -24,13 +24,13 @@ struct Ordered {
 impl Unanswered {
     /// Adds the request that gets `zxid`.
     #[inline]
-    pub fn push(&mut self, zxid: Zxid, session: SessionId, op: ForwardedOp) {
+    pub(crate) fn push(&mut self, zxid: Zxid, session: SessionId, op: ForwardedOp) {
         self.requests.push_back(Ordered { zxid, session, op });
     }
 
     /// Forgets the requests up to `applied`.
     #[inline]
-    pub fn on_applied(&mut self, applied: Zxid) {
+    pub(crate) fn on_applied(&mut self, applied: Zxid) {
         while self.requests.front().is_some_and(|oldest| oldest.zxid <= applied) {
             self.requests.pop_front();
         }

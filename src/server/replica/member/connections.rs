@@ -44,7 +44,7 @@ pub(crate) const IDENTIFY_TIMEOUT_MS: i64 = 10_000;
 
 /// One connection of the quorum port.
 #[derive(Debug)]
-pub struct QuorumConnection {
+pub(crate) struct QuorumConnection {
     /// The connection's id in the Zab peer.
     pub link: LinkId,
     /// The peer's server id, once known.
@@ -95,7 +95,7 @@ struct Deferral {
 }
 
 /// An outgoing connection that has not been passed to the link role yet.
-pub struct NewDial {
+pub(crate) struct NewDial {
     pub socket: SocketId,
     /// The peer's address, for logs.
     pub name: Box<str>,
@@ -105,7 +105,7 @@ pub struct NewDial {
 
 /// Why received bytes are not a packet.
 #[derive(Debug, thiserror::Error)]
-pub enum InvalidPacket {
+pub(crate) enum InvalidPacket {
     /// The bytes are not a complete packet within the limits.
     #[error(transparent)]
     Framing(#[from] FramingError),
@@ -115,7 +115,7 @@ pub enum InvalidPacket {
 }
 
 /// All connections of the quorum port.
-pub struct QuorumConnections {
+pub(crate) struct QuorumConnections {
     /// The mailbox to the link role, which the election port uses too.
     link: Outlet<ToLink>,
     dial_timeout_ms: u32,
@@ -135,7 +135,7 @@ pub struct QuorumConnections {
 
 impl QuorumConnections {
     /// Creates an empty set of connections.
-    pub fn new(limits: Limits, link: Outlet<ToLink>, dial_timeout_ms: u32) -> QuorumConnections {
+    pub(crate) fn new(limits: Limits, link: Outlet<ToLink>, dial_timeout_ms: u32) -> QuorumConnections {
         QuorumConnections {
             link,
             dial_timeout_ms,
@@ -151,12 +151,12 @@ impl QuorumConnections {
     }
 
     /// Returns the mailbox to the link role.
-    pub fn link(&self) -> &Outlet<ToLink> {
+    pub(crate) fn link(&self) -> &Outlet<ToLink> {
         &self.link
     }
 
     /// Prepares an outgoing connection to either port of `to`. The caller posts its command.
-    pub fn dial(&mut self, to: Sid, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
+    pub(crate) fn dial(&mut self, to: Sid, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
         let hint = self.hints.for_dial(to, member_port, &host);
         self.new_dial(member_port, host, port, hint)
     }
@@ -182,7 +182,13 @@ impl QuorumConnections {
     }
 
     /// Adds a connection.
-    pub fn add(&mut self, id: SocketId, link: LinkId, direction: Direction, name: Box<str>) -> &mut QuorumConnection {
+    pub(crate) fn add(
+        &mut self,
+        id: SocketId,
+        link: LinkId,
+        direction: Direction,
+        name: Box<str>,
+    ) -> &mut QuorumConnection {
         let connection = QuorumConnection {
             link,
             sid: None,
@@ -211,7 +217,7 @@ impl QuorumConnections {
     }
 
     /// Closes a connection and returns it. With `finish`, its queued packets are sent first.
-    pub fn close(&mut self, link: LinkId, finish: bool) -> Option<QuorumConnection> {
+    pub(crate) fn close(&mut self, link: LinkId, finish: bool) -> Option<QuorumConnection> {
         let socket = self.by_link.remove(&link)?;
         if finish {
             self.flush(|_| true);
@@ -221,12 +227,12 @@ impl QuorumConnections {
     }
 
     /// Closes a connection without sending its queued packets, and returns it.
-    pub fn abort(&mut self, link: LinkId) -> Option<QuorumConnection> {
+    pub(crate) fn abort(&mut self, link: LinkId) -> Option<QuorumConnection> {
         self.close(link, false)
     }
 
     /// Removes and returns a connection that has ended, unless its deferred packets must be handled first.
-    pub fn on_closed(&mut self, socket: SocketId, reason: &LinkError) -> Option<QuorumConnection> {
+    pub(crate) fn on_closed(&mut self, socket: SocketId, reason: &LinkError) -> Option<QuorumConnection> {
         let connection = self.by_socket.get_mut(&socket)?;
         if let Some(deferral) = &mut connection.deferral {
             deferral.close = Some(FromLink::Closed {
@@ -262,7 +268,7 @@ impl QuorumConnections {
     /// Acknowledges the handled bytes, so that the link role reads more from the socket. Bytes of deferred packets are
     /// not acknowledged yet. Returns true if bytes were acknowledged and the buffer still holds an incomplete or
     /// deferred packet.
-    pub fn acknowledge(&mut self, socket: SocketId) -> bool {
+    pub(crate) fn acknowledge(&mut self, socket: SocketId) -> bool {
         let Some(connection) = self.by_socket.get_mut(&socket) else {
             return false;
         };
@@ -279,7 +285,7 @@ impl QuorumConnections {
     }
 
     /// Returns the connection of a link, unless it is closed.
-    pub fn on_link(&mut self, link: LinkId) -> Option<&mut QuorumConnection> {
+    pub(crate) fn on_link(&mut self, link: LinkId) -> Option<&mut QuorumConnection> {
         self.get_mut(self.socket_of(link)?)
     }
 
@@ -289,13 +295,13 @@ impl QuorumConnections {
     }
 
     /// Returns whether the peer on `link` has announced `capability`.
-    pub fn supports(&self, link: LinkId, capability: u32) -> bool {
+    pub(crate) fn supports(&self, link: LinkId, capability: u32) -> bool {
         self.socket_of(link)
             .is_some_and(|socket| self.by_socket[&socket].capabilities.has(capability))
     }
 
     /// Returns the connection with this socket id.
-    pub fn get_mut(&mut self, id: SocketId) -> Option<&mut QuorumConnection> {
+    pub(crate) fn get_mut(&mut self, id: SocketId) -> Option<&mut QuorumConnection> {
         self.by_socket.get_mut(&id)
     }
 
@@ -314,7 +320,7 @@ impl QuorumConnections {
     }
 
     /// Encodes a packet, to be sent at the end of the turn.
-    pub fn send(&mut self, link: LinkId, packet: &PeerPacket) {
+    pub(crate) fn send(&mut self, link: LinkId, packet: &PeerPacket) {
         if let Some((queue, _)) = self.mark_dirty(link) {
             queue.push(packet);
         }
@@ -337,7 +343,7 @@ impl QuorumConnections {
 
     /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices. The link role reports
     /// `Drained` only for the links for which `needs_drained` returns true.
-    pub fn flush(&mut self, needs_drained: impl Fn(LinkId) -> bool) {
+    pub(crate) fn flush(&mut self, needs_drained: impl Fn(LinkId) -> bool) {
         for connection in self.by_socket.values_mut() {
             connection.work_slice = None;
         }
@@ -375,7 +381,7 @@ impl QuorumConnections {
 
 impl QuorumConnection {
     /// Adds received bytes.
-    pub fn receive(&mut self, bytes: &Bytes) {
+    pub(crate) fn receive(&mut self, bytes: &Bytes) {
         self.receipts.on_received(bytes.len());
         // Copy the bytes, because they are part of a block that all connections share. A log entry that is decoded from
         // them can be kept for a long time, and would keep that whole block allocated.
@@ -447,7 +453,7 @@ impl QuorumConnection {
     }
 
     /// Returns the number of received bytes that have not been decoded.
-    pub fn buffered_len(&self) -> usize {
+    pub(crate) fn buffered_len(&self) -> usize {
         self.decoding.len() + self.incoming.len()
     }
 
@@ -457,7 +463,7 @@ impl QuorumConnection {
     }
 
     /// Returns the least length of the packet that is being decoded.
-    pub fn needed_len(&self) -> usize {
+    pub(crate) fn needed_len(&self) -> usize {
         self.decoder.needed_len()
     }
 
@@ -471,7 +477,7 @@ impl QuorumConnection {
     }
 
     /// Puts back the bytes that followed the snapshot stream.
-    pub fn put_back(&mut self, rest: Bytes) {
+    pub(crate) fn put_back(&mut self, rest: Bytes) {
         assert!(
             self.decoding.is_empty() && self.incoming.is_empty(),
             "the buffers were emptied by take_raw"

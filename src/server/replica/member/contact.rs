@@ -23,7 +23,7 @@ const TICK_GAP_MAX_MS: i64 = 100;
 const BACKLOG_MS: i64 = 100;
 
 /// When this member has heard the others.
-pub struct Contact {
+pub(crate) struct Contact {
     sync_ms: i64,
     /// The last contact. `None` before the first one.
     contact_at: Option<Millis>,
@@ -41,7 +41,7 @@ pub struct Contact {
 
 impl Contact {
     /// Creates the state of a member that has heard no other.
-    pub fn new(sync_ms: i64, now: Millis) -> Contact {
+    pub(crate) fn new(sync_ms: i64, now: Millis) -> Contact {
         Contact {
             sync_ms,
             contact_at: None,
@@ -54,7 +54,7 @@ impl Contact {
     }
 
     /// Returns when the lease ends.
-    pub fn lease_end(&self) -> Millis {
+    pub(crate) fn lease_end(&self) -> Millis {
         if self.is_own_quorum {
             return MemberLease::UNLIMITED;
         }
@@ -80,7 +80,7 @@ impl Contact {
     }
 
     /// Records new member lists, in which the members that `is_voter` selects vote.
-    pub fn on_members(&mut self, is_own_quorum: bool, is_voter: impl Fn(Sid) -> bool, now: Millis) {
+    pub(crate) fn on_members(&mut self, is_own_quorum: bool, is_voter: impl Fn(Sid) -> bool, now: Millis) {
         if self.is_own_quorum {
             self.renew(now);
         }
@@ -89,7 +89,7 @@ impl Contact {
     }
 
     /// Records bytes from a leader.
-    pub fn on_leader(&mut self, received_at: Millis) {
+    pub(crate) fn on_leader(&mut self, received_at: Millis) {
         if let Some(arrived_at) = self.earliest_arrival(received_at) {
             self.renew(arrived_at);
         }

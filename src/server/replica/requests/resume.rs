@@ -234,7 +234,7 @@ impl Requests<'_> {
     }
 
     /// Handles a learner's REVALIDATE on the leader. The replies keep their order.
-    pub fn on_revalidate(&mut self, learner: LearnerLink, resumption: Resumption) {
+    pub(crate) fn on_revalidate(&mut self, learner: LearnerLink, resumption: Resumption) {
         let link = learner.link;
         self.metrics.count(Counter::Revalidations, 1);
         // A leader that is stopping orders no fence. Either way the link closes soon, which ends the handshake.
@@ -420,7 +420,7 @@ impl Requests<'_> {
     ///
     /// Under a ZooKeeper leader, a sync takes the place of the fence. A write of the previous connection could
     /// otherwise commit after the handshake, and answer a new request that has the same xid.
-    pub fn on_revalidated(&mut self, session: SessionId, is_valid: bool) {
+    pub(crate) fn on_revalidated(&mut self, session: SessionId, is_valid: bool) {
         if self.state.follows_zookeeper() {
             self.sync(SyncWaiter::Revalidated { session, is_valid });
         } else {

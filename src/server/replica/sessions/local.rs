@@ -25,7 +25,7 @@ use crate::mailbox::messages::{NewSession, PasswordCheck};
 const CLOSED_RETENTION_MS: i64 = 600_000;
 
 /// A member's local sessions, and the recently closed global ones.
-pub struct LocalSessionSet {
+pub(crate) struct LocalSessionSet {
     policy: LocalSessions,
     tick_ms: i64,
     tracker: SessionTracker,
@@ -39,7 +39,7 @@ pub struct LocalSessionSet {
 
 impl LocalSessionSet {
     /// Creates an empty set.
-    pub fn new(policy: LocalSessions, tick_ms: i64) -> LocalSessionSet {
+    pub(crate) fn new(policy: LocalSessions, tick_ms: i64) -> LocalSessionSet {
         LocalSessionSet {
             policy,
             tick_ms,
@@ -56,7 +56,7 @@ impl LocalSessionSet {
     }
 
     /// Returns the timeouts of the local sessions.
-    pub fn tracker(&self) -> &SessionTracker {
+    pub(crate) fn tracker(&self) -> &SessionTracker {
         &self.tracker
     }
 
@@ -66,13 +66,13 @@ impl LocalSessionSet {
     }
 
     /// Adds a session.
-    pub fn open(&mut self, session: SessionId, terms: NewSession, now: Millis) {
+    pub(crate) fn open(&mut self, session: SessionId, terms: NewSession, now: Millis) {
         self.tracker.track(session, terms.timeout_ms, now);
         self.password_hashes.insert(session, terms.password_hash);
     }
 
     /// Removes a session. Ignores unknown sessions.
-    pub fn close(&mut self, session: SessionId) {
+    pub(crate) fn close(&mut self, session: SessionId) {
         self.tracker.remove(session);
         self.password_hashes.remove(&session);
         if is_sparse(self.password_hashes.len(), self.password_hashes.capacity()) {
@@ -81,7 +81,7 @@ impl LocalSessionSet {
     }
 
     /// Decides whether `presented` is the password of a local session.
-    pub fn check(&self, session: SessionId, presented: PresentedPassword) -> PasswordCheck {
+    pub(crate) fn check(&self, session: SessionId, presented: PresentedPassword) -> PasswordCheck {
         match self.password_hashes.get(&session) {
             Some(&hash) if SessionPassword::new(hash).accepts(presented) => PasswordCheck::Right,
             _ => PasswordCheck::Wrong,
@@ -89,7 +89,7 @@ impl LocalSessionSet {
     }
 
     /// Removes a session that is about to become global, and returns its terms. `None` if upgrading is disabled.
-    pub fn upgrade(&mut self, session: SessionId) -> Option<NewSession> {
+    pub(crate) fn upgrade(&mut self, session: SessionId) -> Option<NewSession> {
         if self.policy != LocalSessions::UntilEphemeral {
             return None;
         }
@@ -118,7 +118,7 @@ impl LocalSessionSet {
     }
 
     /// Returns the sessions that have timed out, and forgets old closed ones.
-    pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
+    pub(crate) fn expire(&mut self, now: Millis) -> Vec<SessionId> {
         let is_old = |(closed_at, _): &mut (Millis, SessionId)| now > closed_at.plus(CLOSED_RETENTION_MS);
         while let Some((_, session)) = self.closed.pop_front_if(is_old) {
             self.closed_ids.remove(&session);

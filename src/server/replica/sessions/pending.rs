@@ -10,7 +10,7 @@ use crate::replica::frontends::Frontends;
 
 /// A request to resume a session, as it travels to the leader.
 #[derive(Clone, Copy, Debug)]
-pub struct Resumption {
+pub(crate) struct Resumption {
     pub session: SessionId,
     pub timeout_ms: i32,
     /// The last zxid that the proxy has seen on its old connection, if a proxy moves the session. `None` if the client
@@ -20,7 +20,7 @@ pub struct Resumption {
 
 /// The leader's reply to a learner's revalidation.
 #[derive(Clone, Copy, Debug)]
-pub struct Revalidated {
+pub(crate) struct Revalidated {
     pub link: LinkId,
     pub resumption: Resumption,
     /// Whether the session is open, and a move was not refused.
@@ -30,7 +30,7 @@ pub struct Revalidated {
 /// A leader's recent fences, and its replies that wait for commits. Each queue has at most one entry per handshake,
 /// oldest first.
 #[derive(Debug, Default)]
-pub struct Fences {
+pub(crate) struct Fences {
     /// The last fence that was ordered and is not announced yet.
     last: Option<Zxid>,
     /// The delayed replies to each learner. No queue is empty.
@@ -55,12 +55,12 @@ struct ClientFence {
 
 impl Fences {
     /// Returns the last fence that was ordered, unless it has been announced.
-    pub fn last(&self) -> Option<Zxid> {
+    pub(crate) fn last(&self) -> Option<Zxid> {
         self.last
     }
 
     /// Records a new fence. The tree has the transactions up to `applied`.
-    pub fn push(&mut self, fence: Zxid, resumption: Resumption, applied: Zxid) {
+    pub(crate) fn push(&mut self, fence: Zxid, resumption: Resumption, applied: Zxid) {
         assert!(
             self.last < Some(fence) && applied < fence,
             "fences are ordered like any transaction"
@@ -80,21 +80,21 @@ impl Fences {
     }
 
     /// Whether a client has resumed `session` after `seen`, with a fence that the tree may not have yet.
-    pub fn has_resumed(&self, session: SessionId, seen: Zxid) -> bool {
+    pub(crate) fn has_resumed(&self, session: SessionId, seen: Zxid) -> bool {
         self.unapplied
             .iter()
             .any(|fence| fence.session == session && fence.zxid > seen)
     }
 
     /// Records that `fence` is being announced.
-    pub fn on_announced(&mut self, fence: Zxid) {
+    pub(crate) fn on_announced(&mut self, fence: Zxid) {
         if self.last == Some(fence) {
             self.last = None;
         }
     }
 
     /// Keeps `reply` until its learner has been sent the commits up to `zxid`, and those of all fences ordered so far.
-    pub fn delay(&mut self, reply: Revalidated, zxid: Zxid) {
+    pub(crate) fn delay(&mut self, reply: Revalidated, zxid: Zxid) {
         let last_fence = self.last.unwrap_or_default();
         let delayed = DelayedReply {
             awaited_commit: zxid.max(last_fence),
@@ -104,13 +104,13 @@ impl Fences {
     }
 
     /// Whether any reply waits for commits.
-    pub fn has_replies(&self) -> bool {
+    pub(crate) fn has_replies(&self) -> bool {
         !self.replies.is_empty()
     }
 
     /// Takes the next reply that may be sent. `sent_commit` returns the last commit sent on a link, or `None` if the
     /// link is closed. The replies for closed links are discarded.
-    pub fn release(&mut self, sent_commit: impl Fn(LinkId) -> Option<Zxid>) -> Option<Revalidated> {
+    pub(crate) fn release(&mut self, sent_commit: impl Fn(LinkId) -> Option<Zxid>) -> Option<Revalidated> {
         let reply = self.replies.iter_mut().find_map(|(link, replies)| {
             let due =
                 replies.pop_front_if(|oldest| sent_commit(*link).is_some_and(|sent| oldest.awaited_commit <= sent))?;
@@ -124,7 +124,7 @@ impl Fences {
 
 /// A learner's connections that wait for the leader to revalidate their session.
 #[derive(Default)]
-pub struct Revalidations {
+pub(crate) struct Revalidations {
     /// The connections of each session, oldest first. No queue is empty.
     waiting: HashMap<SessionId, VecDeque<WaitingHandshake>>,
     /// The sessions in `waiting` that were closed before the leader's reply arrived.
@@ -144,7 +144,7 @@ struct WaitingHandshake {
 }
 
 /// A connection whose revalidation the leader has answered.
-pub struct AnsweredHandshake {
+pub(crate) struct AnsweredHandshake {
     pub origin: ClientConn,
     pub timeout_ms: i32,
     /// Whether this connection may be given the session. False if a later connection waits for the same session, or if
@@ -154,7 +154,7 @@ pub struct AnsweredHandshake {
 
 impl Revalidations {
     /// Creates the state for a new term, in which no connection waits yet.
-    pub fn new(is_leader_ringkeeper: bool) -> Revalidations {
+    pub(crate) fn new(is_leader_ringkeeper: bool) -> Revalidations {
         Revalidations {
             maybe_queued: (!is_leader_ringkeeper).then(HashSet::new),
             ..Revalidations::default()
@@ -188,7 +188,7 @@ impl Revalidations {
     }
 
     /// Records that a transaction has closed a session.
-    pub fn on_closed(&mut self, session: SessionId) {
+    pub(crate) fn on_closed(&mut self, session: SessionId) {
         self.clear_queued(session);
         if self.waiting.contains_key(&session) {
             self.closed.insert(session);
@@ -196,7 +196,7 @@ impl Revalidations {
     }
 
     /// Adds a connection that waits for the leader's reply.
-    pub fn push(&mut self, origin: ClientConn, resumption: Resumption) {
+    pub(crate) fn push(&mut self, origin: ClientConn, resumption: Resumption) {
         let handshake = WaitingHandshake {
             origin,
             timeout_ms: resumption.timeout_ms,
@@ -205,7 +205,7 @@ impl Revalidations {
     }
 
     /// Takes the oldest connection that waits for `session`.
-    pub fn pop(&mut self, session: SessionId) -> Option<AnsweredHandshake> {
+    pub(crate) fn pop(&mut self, session: SessionId) -> Option<AnsweredHandshake> {
         let waiting = self.waiting.get_mut(&session)?;
         let WaitingHandshake { origin, timeout_ms } = waiting.pop_front().expect("no queue is empty");
 

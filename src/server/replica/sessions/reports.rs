@@ -10,7 +10,7 @@ use tree::compaction::is_sparse;
 
 /// What the number after a session in a report means. ZooKeeper knows only timeouts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reported {
+pub(crate) enum Reported {
     /// The session is active or claimed, and has this timeout.
     Timeout { timeout_ms: i32 },
     /// The session was last active this long ago.
@@ -19,7 +19,7 @@ pub enum Reported {
 
 impl Reported {
     /// Interprets the number. A silence is sent as its complement, which is negative.
-    pub fn from_wire(number: i32) -> Reported {
+    pub(crate) fn from_wire(number: i32) -> Reported {
         if number < 0 {
             Reported::Silence { silent_ms: !number }
         } else {
@@ -37,7 +37,7 @@ impl Reported {
 
 /// The global sessions of a learner's clients.
 #[derive(Default)]
-pub struct Reports {
+pub(crate) struct Reports {
     last: HashMap<SessionId, Report>,
     /// The timeouts, in ms, of the sessions that were active since the last report.
     touched: HashMap<SessionId, i32>,
@@ -45,7 +45,7 @@ pub struct Reports {
 
 /// What the leader was last told about a session.
 #[derive(Clone, Copy, Debug)]
-pub struct Report {
+pub(crate) struct Report {
     pub timeout_ms: i32,
     /// On the monotonic clock.
     pub sent_at: Millis,
@@ -55,17 +55,17 @@ pub struct Report {
 
 impl Reports {
     /// Whether no session is reported.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.last.is_empty()
     }
 
     /// Returns the last report of a session, if it is reported.
-    pub fn last(&self, session: SessionId) -> Option<Report> {
+    pub(crate) fn last(&self, session: SessionId) -> Option<Report> {
         self.last.get(&session).copied()
     }
 
     /// Starts reporting a session whose timeout restarts `now`.
-    pub fn begin(&mut self, session: SessionId, timeout_ms: i32, now: Millis) {
+    pub(crate) fn begin(&mut self, session: SessionId, timeout_ms: i32, now: Millis) {
         let report = Report {
             timeout_ms,
             sent_at: now,
@@ -75,7 +75,7 @@ impl Reports {
     }
 
     /// Stops reporting a session.
-    pub fn end(&mut self, session: SessionId) {
+    pub(crate) fn end(&mut self, session: SessionId) {
         self.last.remove(&session);
         if is_sparse(self.last.len(), self.last.capacity()) {
             self.last.shrink_to_fit();
@@ -91,7 +91,7 @@ impl Reports {
     }
 
     /// Includes a session in the next report.
-    pub fn touch(&mut self, session: SessionId, now: Millis) {
+    pub(crate) fn touch(&mut self, session: SessionId, now: Millis) {
         if let Some(report) = self.last.get_mut(&session) {
             report.active_at = now;
             self.touched.insert(session, report.timeout_ms);
@@ -100,7 +100,7 @@ impl Reports {
 
     /// Returns the report that is sent `now`: the sessions that were active since the last one, with their timeouts in
     /// ms.
-    pub fn take_touched(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
+    pub(crate) fn take_touched(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
         let mut touched: Vec<(SessionId, i32)> = self.touched.drain().collect();
         touched.sort_unstable_by_key(|(session, _)| session.to_i64());
         for (session, _) in &touched {
@@ -112,7 +112,7 @@ impl Reports {
     }
 
     /// Like [`take_touched`](Reports::take_touched), with every reported session.
-    pub fn take_all(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
+    pub(crate) fn take_all(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
         let timeouts = self.last.iter().map(|(session, report)| (*session, report.timeout_ms));
         self.touched = timeouts.collect();
         self.take_touched(now)

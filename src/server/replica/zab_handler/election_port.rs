@@ -50,7 +50,7 @@ pub(super) const HANGS_UP: &str =
 const DIAL_PATIENCE_MS: i64 = 500;
 
 /// The connections of the election port.
-pub struct ElectionPort {
+pub(crate) struct ElectionPort {
     manager: ElectionConnManager,
     connections: BTreeMap<SocketId, ElectionConnection>,
     /// The election state last reported to the manager.
@@ -66,7 +66,7 @@ pub struct ElectionPort {
 }
 
 /// A message that the port has read and handled.
-pub enum Received {
+pub(crate) enum Received {
     /// The initial message of a connection, with the id of the member that sent it.
     Introduction(Sid),
     /// A heartbeat that `from` sends while it is stalled. `term` is the leader and the epoch that it names, and `stall`
@@ -122,7 +122,7 @@ struct Dial {
 
 impl ElectionPort {
     /// Creates the port without connections, for the configured members.
-    pub fn new(parts: &MemberParts, shared: &Arc<Shared>, now: Millis) -> ElectionPort {
+    pub(crate) fn new(parts: &MemberParts, shared: &Arc<Shared>, now: Millis) -> ElectionPort {
         let mut manager = ElectionConnManager::new(parts.me, DialTiming::default());
         let mut out = Vec::new();
         manager.on_config(&parts.config, None, now, &mut out);
@@ -143,7 +143,7 @@ impl ElectionPort {
     }
 
     /// Whether a message from the link role concerns this port.
-    pub fn owns(&self, message: &FromLink) -> bool {
+    pub(crate) fn owns(&self, message: &FromLink) -> bool {
         if let FromLink::Accepted { member_port, .. } = message {
             return *member_port == MemberPort::Election;
         }
@@ -154,7 +154,7 @@ impl ElectionPort {
 
     /// Handles a message that this port [`owns`](ElectionPort::owns). Returns the connection if it has new bytes to
     /// [`read`](ElectionPort::read).
-    pub fn on_link(&mut self, member: &mut Member, message: FromLink) -> Option<SocketId> {
+    pub(crate) fn on_link(&mut self, member: &mut Member, message: FromLink) -> Option<SocketId> {
         if let Some(check) = &mut self.check
             && check.owns(message.socket())
         {
@@ -179,7 +179,7 @@ impl ElectionPort {
     }
 
     /// Handles the next message in a connection's buffer, if it is complete.
-    pub fn read(&mut self, member: &mut Member, socket: SocketId) -> Option<Received> {
+    pub(crate) fn read(&mut self, member: &mut Member, socket: SocketId) -> Option<Received> {
         match self.try_read(member, socket) {
             Ok(received) => received,
             Err(violation) => {
@@ -192,7 +192,7 @@ impl ElectionPort {
     }
 
     /// Closes the connections whose peers did not complete a message in time, and runs the manager's timers.
-    pub fn on_tick(&mut self, member: &mut Member) {
+    pub(crate) fn on_tick(&mut self, member: &mut Member) {
         let now = member.clock();
         let hello_ms = self.hello_ms;
         let is_late = |connection: &ElectionConnection| {
@@ -230,7 +230,7 @@ impl ElectionPort {
     }
 
     /// Passes an input to the manager and executes the resulting actions.
-    pub fn drive<R>(
+    pub(crate) fn drive<R>(
         &mut self,
         member: &mut Member,
         input: impl FnOnce(&mut ElectionConnManager, Millis, &mut Vec<ElectionConnAction>) -> R,

@@ -21,7 +21,7 @@ use crate::link::stalls::{HeartbeatTiming, Stalled};
 use crate::replica::member::Member;
 
 /// A member's heartbeat, and the times of its ticks on the monotonic clock.
-pub struct Heartbeats {
+pub(crate) struct Heartbeats {
     /// What the heartbeat thread was last given.
     prepared: Heartbeat,
     ticked_at: Millis,
@@ -31,7 +31,7 @@ pub struct Heartbeats {
 
 impl Heartbeats {
     /// Creates a heartbeat without receivers, whose pulse starts at `now`.
-    pub fn new(limits: &ZabLimits, now: Millis) -> Heartbeats {
+    pub(crate) fn new(limits: &ZabLimits, now: Millis) -> Heartbeats {
         let timing = HeartbeatTiming::new(limits.heartbeat_ms, limits.suspect_ms, limits.sync_ms);
         // No heartbeat is sent with this term, because there are no receivers yet.
         let term = (Sid::new(0), Epoch::new(0));
@@ -67,7 +67,7 @@ impl Heartbeats {
     }
 
     /// Reports a tick to the link role, and keeps the heartbeat current. Call this before the peer's tick.
-    pub fn on_tick(&mut self, member: &mut Member, election: &mut ElectionPort, now: Millis) {
+    pub(crate) fn on_tick(&mut self, member: &mut Member, election: &mut ElectionPort, now: Millis) {
         let partners = partners(member);
         let previous_tick = self.ticked_at;
         // Read this before the new tick is posted, because the link role may handle that at once.

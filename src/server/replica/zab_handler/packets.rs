@@ -45,7 +45,7 @@ const KEEPALIVE_INTERVAL_MS: i64 = 20;
 
 impl ZabHandler<'_> {
     /// Handles a message from the link role.
-    pub fn on_link(&mut self, message: FromLink) {
+    pub(crate) fn on_link(&mut self, message: FromLink) {
         self.advance_clock();
         match message {
             message if self.zab.election.owns(&message) => self.on_election_message(message),

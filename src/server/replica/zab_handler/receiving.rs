@@ -25,7 +25,7 @@ use crate::replica::member::connections::QuorumConnections;
 
 /// Why the leader's snapshot cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum InvalidSnapshot {
+pub(crate) enum InvalidSnapshot {
     /// The bytes are not in the format of a snapshot.
     #[error("{}", with_cause(.0))]
     Format(#[from] SnapshotError),
@@ -35,7 +35,7 @@ pub enum InvalidSnapshot {
 }
 
 /// A snapshot being received.
-pub struct IncomingSnapshot {
+pub(crate) struct IncomingSnapshot {
     link: LinkId,
     zxid: Zxid,
     decoder: Decoder,
@@ -51,7 +51,7 @@ pub struct IncomingSnapshot {
 
 impl IncomingSnapshot {
     /// Starts receiving a snapshot on `link`.
-    pub fn begin(link: LinkId, zxid: Zxid, member: &mut Member, db: &mut Database) -> IncomingSnapshot {
+    pub(crate) fn begin(link: LinkId, zxid: Zxid, member: &mut Member, db: &mut Database) -> IncomingSnapshot {
         tracing::info!(%zxid, "receiving a snapshot from the leader");
         if let Some(connection) = member.connections.on_link(link) {
             connection.is_raw = true;
@@ -78,7 +78,12 @@ impl IncomingSnapshot {
 
     /// Handles the buffered bytes of `link`, and puts back those after the end of the stream. Returns false if `link`
     /// had no bytes of this snapshot to handle.
-    pub fn read(&mut self, link: LinkId, member: &mut Member, db: &mut Database) -> Result<bool, InvalidSnapshot> {
+    pub(crate) fn read(
+        &mut self,
+        link: LinkId,
+        member: &mut Member,
+        db: &mut Database,
+    ) -> Result<bool, InvalidSnapshot> {
         assert!(
             self.accepts_more(db),
             "the connection is blocked until the log has caught up"
@@ -112,7 +117,7 @@ impl IncomingSnapshot {
 
     /// Returns the link and its silence in ms, if the snapshot has stalled. A connection can fail silently, and Zab
     /// does not time out the leader during a transfer.
-    pub fn check_timeout(&mut self, db: &Database, now: Millis) -> Option<(LinkId, i64)> {
+    pub(crate) fn check_timeout(&mut self, db: &Database, now: Millis) -> Option<(LinkId, i64)> {
         // While this member is not reading, the silence is not the fault of the link.
         if !self.accepts_more(db) {
             self.heard_at = now;
@@ -122,17 +127,17 @@ impl IncomingSnapshot {
     }
 
     /// Returns the length of the body so far.
-    pub fn body_len(&self) -> u64 {
+    pub(crate) fn body_len(&self) -> u64 {
         self.body_len
     }
 
     /// Whether the link has closed before the snapshot was complete.
-    pub fn is_lost(&self, connections: &QuorumConnections) -> bool {
+    pub(crate) fn is_lost(&self, connections: &QuorumConnections) -> bool {
         self.tree.is_none() && connections.socket_of(self.link).is_none()
     }
 
     /// Switches the connection back to packets, and returns the tree if it is complete.
-    pub fn end(self, connections: &mut QuorumConnections) -> Option<Tree> {
+    pub(crate) fn end(self, connections: &mut QuorumConnections) -> Option<Tree> {
         if let Some(connection) = connections.on_link(self.link) {
             connection.is_raw = false;
         }

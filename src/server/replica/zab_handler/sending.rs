@@ -29,7 +29,7 @@ const VOTER_WAIT_MAX_MS: i64 = 10_000;
 
 /// The transfers to learners. Each transfer ends with its link. A new leader's transfers begin before its term does.
 #[derive(Default)]
-pub struct LearnerTransfers {
+pub(crate) struct LearnerTransfers {
     snapshot: Option<OutgoingSnapshot>,
     /// Learners that wait for a snapshot.
     waiting: VecDeque<WaitingLearner>,
@@ -39,7 +39,7 @@ pub struct LearnerTransfers {
 
 /// What a step of a transfer has achieved.
 #[must_use]
-pub enum Progress {
+pub(crate) enum Progress {
     /// There is nothing to report yet.
     Pending,
     /// The link has sent everything, and no transfer waits for it.
@@ -105,12 +105,12 @@ impl LearnerTransfers {
     }
 
     /// Returns whether `link` is in the middle of a snapshot, where it cannot carry a packet.
-    pub fn is_in_snapshot(&self, link: LinkId) -> bool {
+    pub(crate) fn is_in_snapshot(&self, link: LinkId) -> bool {
         self.snapshot.as_ref().is_some_and(|snapshot| snapshot.link == link)
     }
 
     /// Restarts the timeout of the snapshot on `link`, if there is one.
-    pub fn restart_timeout(&mut self, link: LinkId, now: Millis) {
+    pub(crate) fn restart_timeout(&mut self, link: LinkId, now: Millis) {
         if let Some(snapshot) = &mut self.snapshot
             && snapshot.link == link
         {
@@ -119,7 +119,7 @@ impl LearnerTransfers {
     }
 
     /// Fails the snapshot transfer if it has made no progress for [`SNAPSHOT_STALL_MAX_MS`].
-    pub fn check_timeout(&self, now: Millis) -> Progress {
+    pub(crate) fn check_timeout(&self, now: Millis) -> Progress {
         let Some(snapshot) = &self.snapshot else {
             return Progress::Pending;
         };
@@ -166,7 +166,7 @@ impl LearnerTransfers {
     }
 
     /// Continues a transfer after all queued bytes of `link` have been sent.
-    pub fn on_drained(&mut self, link: LinkId, member: &mut Member, db: &Database) -> Progress {
+    pub(crate) fn on_drained(&mut self, link: LinkId, member: &mut Member, db: &Database) -> Progress {
         if let Some(snapshot) = self.snapshot.take_if(|snapshot| snapshot.link == link) {
             return self.send_piece(snapshot, member, db);
         }
@@ -183,7 +183,7 @@ impl LearnerTransfers {
     }
 
     /// Cancels the transfers on a closed link.
-    pub fn on_closed(&mut self, link: LinkId, db: &Database) {
+    pub(crate) fn on_closed(&mut self, link: LinkId, db: &Database) {
         self.reading.remove(&link);
         if self.is_in_snapshot(link) {
             self.cancel_snapshot(db);
@@ -191,7 +191,7 @@ impl LearnerTransfers {
     }
 
     /// Stops sending the current snapshot, if there is one, and ends its traversal of the tree.
-    pub fn cancel_snapshot(&mut self, db: &Database) {
+    pub(crate) fn cancel_snapshot(&mut self, db: &Database) {
         if self.snapshot.take().is_some() {
             db.tree().borrow_mut().cancel_snapshot();
         }
@@ -210,7 +210,7 @@ impl LearnerTransfers {
     }
 
     /// Sends the entries that the log has read for a learner.
-    pub fn on_read(
+    pub(crate) fn on_read(
         &mut self,
         link: LinkId,
         entries: Vec<(Zxid, Bytes)>,

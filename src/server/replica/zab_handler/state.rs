@@ -22,7 +22,7 @@ use crate::replica::member::MemberParts;
 
 /// The state of a member's election port, heartbeats, probes, state transfers and statistics. The fields that come from
 /// [`MemberParts`] are described there.
-pub struct ZabState {
+pub(crate) struct ZabState {
     pub(super) election: ElectionPort,
     pub(super) heartbeats: Heartbeats,
     pub(super) priority: PriorityReport,
@@ -53,7 +53,7 @@ pub struct ZabState {
 
 impl ZabState {
     /// Creates the data of a member that has no connections yet.
-    pub fn new(parts: &MemberParts, shared: Arc<Shared>, now: Millis) -> ZabState {
+    pub(crate) fn new(parts: &MemberParts, shared: Arc<Shared>, now: Millis) -> ZabState {
         ZabState {
             election: ElectionPort::new(parts, &shared, now),
             heartbeats: Heartbeats::new(&parts.limits, now),
@@ -79,7 +79,7 @@ impl ZabState {
     }
 
     /// Whether the member is giving up leadership or leaving the ensemble, because the server stops.
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping
     }
 

@@ -33,7 +33,7 @@ const TERMS_MAX: usize = 64;
 
 /// The last logged state of each member, and the monotonic start times of this member's current phases.
 #[derive(Debug, Default)]
-pub struct MemberStats {
+pub(crate) struct MemberStats {
     states: BTreeMap<Sid, MemberState>,
     /// The learners being synced, and whether each gets a snapshot.
     syncing: BTreeMap<Sid, bool>,
@@ -60,7 +60,7 @@ pub struct MemberStats {
 
 impl MemberStats {
     /// Returns the ensemble status for `mntr`.
-    pub fn status(&self, member: &Member, pending_syncs: usize, now: Millis) -> EnsembleStatus {
+    pub(crate) fn status(&self, member: &Member, pending_syncs: usize, now: Millis) -> EnsembleStatus {
         EnsembleStatus {
             quorum_size: member.config().voters().len(),
             epoch: member.peer().epochs().current.to_u32(),
@@ -93,7 +93,7 @@ impl MemberStats {
     }
 
     /// Counts an event of the protocol, and starts or ends the timing of an election.
-    pub fn on_event(&mut self, event: &ZabEvent, member: &Member, metrics: &mut Metrics) {
+    pub(crate) fn on_event(&mut self, event: &ZabEvent, member: &Member, metrics: &mut Metrics) {
         let now = member.clock_read_at().monotonic;
         match event {
             ZabEvent::Looking { .. } => {
@@ -120,7 +120,7 @@ impl MemberStats {
     }
 
     /// Counts a received proposal, or starts the timing of a sync with the leader.
-    pub fn on_packet(&mut self, packet: &Packet, metrics: &mut Metrics, now: Millis) {
+    pub(crate) fn on_packet(&mut self, packet: &Packet, metrics: &mut Metrics, now: Millis) {
         match packet {
             Packet::Diff { .. } | Packet::Trunc { .. } | Packet::Snap { .. } => self.syncing_since = Some(now),
             Packet::Proposal { .. } => metrics.count(Counter::LearnerProposals, 1),
@@ -129,7 +129,7 @@ impl MemberStats {
     }
 
     /// Counts and logs a link that this member closes.
-    pub fn on_close(&mut self, peer: Option<Sid>, reason: &CloseReason, now: Millis) {
+    pub(crate) fn on_close(&mut self, peer: Option<Sid>, reason: &CloseReason, now: Millis) {
         match reason {
             CloseReason::Behind { .. } => self.left_behind += 1,
             CloseReason::Silent { .. } | CloseReason::Stuck { .. } => self.suspicions += 1,
@@ -141,7 +141,7 @@ impl MemberStats {
     }
 
     /// Records the durations that end when the member starts serving clients.
-    pub fn on_serving(&mut self, mode: Mode, member: &Member, metrics: &mut Metrics) {
+    pub(crate) fn on_serving(&mut self, mode: Mode, member: &Member, metrics: &mut Metrics) {
         let now = member.clock_read_at().monotonic;
         let wall = member.clock_read_at().wall;
         self.record_term(member.peer().leader(), member.peer().epochs().current, now, wall);
@@ -162,7 +162,7 @@ impl MemberStats {
     }
 
     /// Logs the members whose state has changed since the last check.
-    pub fn log_changes(&mut self, member: &Member, metrics: &mut Metrics, now: Millis) {
+    pub(crate) fn log_changes(&mut self, member: &Member, metrics: &mut Metrics, now: Millis) {
         if now < self.checked_at.plus(CHECK_INTERVAL_MS) {
             return;
         }

@@ -78,7 +78,7 @@ impl ZabHandler<'_> {
     }
 
     /// Starts a handover before a planned stop, if this member leads.
-    pub fn leave(&mut self) {
+    pub(crate) fn leave(&mut self) {
         if self.state.leads() {
             self.zab.is_stopping = true;
             self.drive(|peer, clock, out| peer.hand_over_and_leave(clock, out));
@@ -86,7 +86,7 @@ impl ZabHandler<'_> {
     }
 
     /// Leaves the ensemble for shutdown. A leader that could not hand over stops leading here.
-    pub fn resign(&mut self) {
+    pub(crate) fn resign(&mut self) {
         self.zab.is_stopping = true;
         self.while_looking(|waiting| waiting.abandon("the server is stopping"));
         self.drive(|peer, clock, out| peer.resign(clock, out));

@@ -21,7 +21,7 @@ const WARM_UP: Micros = 700 * MILLI;
 /// The time in which a leader fails, is replaced and returns.
 const ROUND: Micros = 1300 * MILLI;
 /// The time in which the clients of an idle run only ping. It outlasts the time that a repair may take.
-pub const LULL: Range<Micros> = 1500 * MILLI..8500 * MILLI;
+pub(crate) const LULL: Range<Micros> = 1500 * MILLI..8500 * MILLI;
 /// The number of leaders that lose proposals. A member has only a few KiB in flight, which seldom reach into the next
 /// segment.
 const LOSSES: u64 = 5;
@@ -29,7 +29,7 @@ const LOSSES: u64 = 5;
 const INTERRUPTIONS: u64 = 3;
 
 /// Draws all faults of a run.
-pub fn draw(run: DirectedRun, random: &mut Random, params: &RunParams) -> FaultPlan {
+pub(crate) fn draw(run: DirectedRun, random: &mut Random, params: &RunParams) -> FaultPlan {
     let plan = match run {
         DirectedRun::SameServer => FaultPlan::new(Vec::new(), WARM_UP + 3 * ROUND),
         DirectedRun::InterruptedJoins => interrupt_joins(random, params),

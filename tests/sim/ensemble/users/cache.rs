@@ -11,11 +11,11 @@ use super::ROOT;
 
 const NO_WATCH: bool = false;
 /// The number of znodes in a generation.
-pub const ZNODES: usize = 3;
+pub(crate) const ZNODES: usize = 3;
 
 /// Tries to write the next generation. Returns the number of a generation that was certainly written, or 0. If the
 /// client `may_hide` znodes, it sometimes makes the one that moves unreadable first.
-pub async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError> {
+pub(crate) async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError> {
     let set_path = format!("{ROOT}/set");
     let replaced_path = format!("{ROOT}/replaced");
     let current = client.get(&set_path, NO_WATCH).await?;
@@ -59,7 +59,7 @@ async fn hide(client: &Client, path: &str) -> Result<(), ClientError> {
 }
 
 /// Returns the generation of each znode.
-pub fn generations(view: &View) -> Vec<i64> {
+pub(crate) fn generations(view: &View) -> Vec<i64> {
     view.0.values().map(generation).collect()
 }
 

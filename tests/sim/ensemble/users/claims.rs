@@ -13,7 +13,7 @@ use crate::model::{Session, Zxid};
 ///
 /// # Errors
 /// If one deletes a claim of another session.
-pub fn check(history: &History) -> Result<(), String> {
+pub(crate) fn check(history: &History) -> Result<(), String> {
     let claims_dir = format!("{ROOT}/taken/");
     for entry in history.between(0, Zxid::MAX) {
         let session = entry.txn.stamp.session;

@@ -28,7 +28,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 const BASE: &str = "version-2/ringkeeper";
 
 /// Returns the zxid of the newest Ringkeeper or ZooKeeper snapshot in a data directory, or 0.
-pub fn newest_snapshot(data_dir: &Path) -> u64 {
+pub(crate) fn newest_snapshot(data_dir: &Path) -> u64 {
     let dirs = [
         "version-2",
         "version-2/ringkeeper/snapshots",

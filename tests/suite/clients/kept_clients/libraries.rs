@@ -35,7 +35,7 @@ use support::{command, peers};
 use tempfile::TempDir;
 
 /// The compiled programs.
-pub struct Programs {
+pub(crate) struct Programs {
     directory: TempDir,
     classes: PathBuf,
     c_program: PathBuf,
@@ -43,7 +43,7 @@ pub struct Programs {
 
 impl Programs {
     /// Compiles the Java and the C program. The Python program needs no preparation.
-    pub fn compile() -> Self {
+    pub(crate) fn compile() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let classes = peers::compile_java("CuratorKept.java");
         let c_program = peers::compile_c("c_kept.c", directory.path());
@@ -56,7 +56,7 @@ impl Programs {
 }
 
 /// One running program of each library, all connected to one address.
-pub struct Libraries {
+pub(crate) struct Libraries {
     /// The parent of the programs' znodes and of the markers. Curator watches and caches all of it.
     root: String,
     /// The first is Curator, which starts before the others and ends after them, so that it sees all their writes.
@@ -65,7 +65,7 @@ pub struct Libraries {
 
 impl Libraries {
     /// Connects the programs to a member or a proxy, and waits until all are under load.
-    pub fn start(programs: &Programs, ensemble: &Ensemble, address: SocketAddr) -> Self {
+    pub(crate) fn start(programs: &Programs, ensemble: &Ensemble, address: SocketAddr) -> Self {
         let mut session = ensemble.session(0);
         let root = session
             .create("/kept-", b"", PERSISTENT_SEQUENTIAL)
@@ -91,7 +91,7 @@ impl Libraries {
     }
 
     /// Creates and changes a new znode through the member `through`, and returns its path.
-    pub fn write_marker(&self, ensemble: &Ensemble, through: usize) -> String {
+    pub(crate) fn write_marker(&self, ensemble: &Ensemble, through: usize) -> String {
         let mut session = ensemble.session(through);
         let path = session
             .create(&format!("{}/marker-", self.root), b"", PERSISTENT_SEQUENTIAL)
@@ -105,7 +105,7 @@ impl Libraries {
     }
 
     /// Checks that every program sees `marker` after a sync, and completes new rounds.
-    pub fn expect_progress(&mut self, ensemble: &Ensemble, marker: &str) {
+    pub(crate) fn expect_progress(&mut self, ensemble: &Ensemble, marker: &str) {
         for client in &mut self.clients {
             client.send(marker);
         }
@@ -115,7 +115,7 @@ impl Libraries {
     }
 
     /// Ends the programs, and checks that they accept their histories.
-    pub fn finish(self, ensemble: &Ensemble) {
+    pub(crate) fn finish(self, ensemble: &Ensemble) {
         for mut client in self.clients.into_iter().rev() {
             // The end of its input tells the program to finish.
             drop(client.child.stdin.take());

@@ -15,13 +15,13 @@ use super::{Holder, LIMIT};
 use crate::command_line::frames::{opcode_of, read_frame};
 
 /// A `ringkeeper barrier pass` command that stays inside the barrier until the test lets it leave.
-pub struct Participant {
+pub(crate) struct Participant {
     holder: Holder,
 }
 
 impl Participant {
     /// Starts the command with the space-separated `words`, which name the barrier and its size.
-    pub fn start(server: SocketAddr, words: &str) -> Participant {
+    pub(crate) fn start(server: SocketAddr, words: &str) -> Participant {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
         command
             .args(["barrier", "pass", "--server", &server.to_string()])
@@ -36,7 +36,7 @@ impl Participant {
     }
 
     /// Waits until the participant is inside. Returns false if it exits instead.
-    pub fn enters(&mut self) -> bool {
+    pub(crate) fn enters(&mut self) -> bool {
         let output = BufReader::new(self.child().stdout.as_mut().expect("the stream is a pipe"));
         match output.lines().next() {
             Some(line) => line.expect("the text is UTF-8") == "inside",
@@ -45,17 +45,17 @@ impl Participant {
     }
 
     /// Ends the participant's job by closing its input, so that it starts to leave the barrier.
-    pub fn end_job(&mut self) {
+    pub(crate) fn end_job(&mut self) {
         drop(self.child().stdin.take());
     }
 
     /// Returns whether the command has not exited yet.
-    pub fn is_running(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         self.child().try_wait().expect("the process is our child").is_none()
     }
 
     /// Ends the job, waits for the command, and returns its exit code.
-    pub fn leave(mut self) -> Option<i32> {
+    pub(crate) fn leave(mut self) -> Option<i32> {
         let deadline = Instant::now() + LIMIT;
         self.end_job();
         loop {
@@ -73,7 +73,7 @@ impl Participant {
 }
 
 /// Forwards one connection to a server, and pauses before one chosen request.
-pub struct Relay {
+pub(crate) struct Relay {
     pub address: SocketAddr,
     paused: Receiver<()>,
     resume: Sender<()>,
@@ -81,7 +81,7 @@ pub struct Relay {
 
 impl Relay {
     /// Starts a relay that pauses before the first request whose opcode `is_chosen` accepts.
-    pub fn start(server: &Server, mut is_chosen: impl FnMut(i32) -> bool + Send + 'static) -> Relay {
+    pub(crate) fn start(server: &Server, mut is_chosen: impl FnMut(i32) -> bool + Send + 'static) -> Relay {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
         let address = listener.local_addr().expect("the listener is bound");
         let target = server.address();
@@ -120,7 +120,7 @@ impl Relay {
     }
 
     /// Waits for the chosen request, runs `action`, and then forwards the request.
-    pub fn while_paused(self, action: impl FnOnce()) {
+    pub(crate) fn while_paused(self, action: impl FnOnce()) {
         self.paused
             .recv_timeout(LIMIT)
             .expect("the client sends the chosen request");

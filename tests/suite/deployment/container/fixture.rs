@@ -13,13 +13,13 @@ use super::{LIMIT, USER, package_file};
 use crate::command_line::suggested_commands::{install, install_script};
 
 /// A temporary directory with the directories that a container has.
-pub struct Container {
+pub(crate) struct Container {
     pub folder: TempDir,
 }
 
 impl Container {
     /// Creates the directory, with the entry point and its links but without the binary.
-    pub fn new() -> Container {
+    pub(crate) fn new() -> Container {
         needs::root();
         let container = Container {
             folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made"),
@@ -36,12 +36,12 @@ impl Container {
     }
 
     /// Returns the path on the host of the container's file `name`.
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
     /// Puts the real binary on the container's search path.
-    pub fn install_binary(&self) {
+    pub(crate) fn install_binary(&self) {
         install(
             Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
             &self.path("bin/ringkeeper"),
@@ -49,12 +49,12 @@ impl Container {
     }
 
     /// Returns the entry point with only these environment variables, and `words` as the container's command.
-    pub fn command(&self, variables: &[(&str, &str)], words: &[&str]) -> Command {
+    pub(crate) fn command(&self, variables: &[(&str, &str)], words: &[&str]) -> Command {
         self.exec(&self.path("docker-entrypoint.sh"), variables, words)
     }
 
     /// Returns a command that bypasses the entry point, as `docker exec` and health checks do.
-    pub fn exec(&self, program: &Path, variables: &[(&str, &str)], words: &[&str]) -> Command {
+    pub(crate) fn exec(&self, program: &Path, variables: &[(&str, &str)], words: &[&str]) -> Command {
         let search_path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin").display());
         let mut command = Command::new(program);
         command.args(words).env_clear().env("PATH", search_path);
@@ -72,25 +72,25 @@ impl Container {
     }
 
     /// Runs the entry point with a stub server that prints its user and its arguments.
-    pub fn run_with_stub(&self, variables: &[(&str, &str)], words: &[&str]) -> Finished {
+    pub(crate) fn run_with_stub(&self, variables: &[(&str, &str)], words: &[&str]) -> Finished {
         install_script(&self.path("bin/ringkeeper"), "id -un; echo \"$@\"");
         run(&mut self.command(variables, words), LIMIT).expect_success("the entry point")
     }
 
     /// Returns the contents of the container's file `name`.
-    pub fn text(&self, name: &str) -> String {
+    pub(crate) fn text(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
     }
 }
 
 /// A server process that is killed on drop.
-pub struct Running {
+pub(crate) struct Running {
     pub process: Child,
 }
 
 impl Running {
     /// Starts `command` with an empty input.
-    pub fn start(command: &mut Command) -> Running {
+    pub(crate) fn start(command: &mut Command) -> Running {
         let process = command.stdin(Stdio::null()).spawn().expect("the process starts");
         Running { process }
     }

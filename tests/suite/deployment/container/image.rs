@@ -21,7 +21,7 @@ fn checkout_file(name: &str) -> PathBuf {
 }
 
 /// Returns the value of an option of the image's health check, without its unit.
-pub fn health_check_option(name: &str, unit: &str) -> u64 {
+pub(crate) fn health_check_option(name: &str, unit: &str) -> u64 {
     let instruction = instructions("HEALTHCHECK").remove(0);
     let prefix = format!("--{name}=");
     let value = instruction.split(' ').find_map(|word| word.strip_prefix(&prefix));

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use support::random::Random;
 
 /// The length of the unit in which files are damaged.
-pub const BLOCK_LEN: usize = 4096;
+pub(crate) const BLOCK_LEN: usize = 4096;
 
 /// What happens to a block.
 #[derive(Clone, Copy, Debug)]
-pub enum Fault {
+pub(crate) enum Fault {
     Zeros,
     Garbage,
     /// One bit changes, in a byte that is not zero if there is one.
@@ -22,7 +22,7 @@ pub enum Fault {
 
 /// A block, identified so that it can also be found on another member, whose files differ in name and number.
 #[derive(Clone, Copy, Debug)]
-pub struct Block<'a> {
+pub(crate) struct Block<'a> {
     /// The name of its file up to the first dot, such as `segment`.
     pub kind: &'a str,
     /// The number of newer files of that kind.
@@ -33,14 +33,14 @@ pub struct Block<'a> {
 }
 
 /// The files below a directory, with their contents.
-pub struct Image {
+pub(crate) struct Image {
     dir: PathBuf,
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 impl Image {
     /// Reads all files below `dir`.
-    pub fn of(dir: PathBuf) -> Image {
+    pub(crate) fn of(dir: PathBuf) -> Image {
         let mut files = BTreeMap::new();
         for path in files_below(&dir) {
             let bytes = fs::read(&path).expect("the member has stopped");
@@ -50,7 +50,7 @@ impl Image {
     }
 
     /// Returns every block of every file.
-    pub fn blocks(&self) -> Vec<Block<'_>> {
+    pub(crate) fn blocks(&self) -> Vec<Block<'_>> {
         let mut blocks = Vec::new();
         for (path, bytes) in &self.files {
             let kind = kind_of(path);
@@ -73,7 +73,7 @@ impl Image {
 
     /// Writes the files back, and removes all others. Existing files are overwritten in place, so that the server does
     /// not mistake its directory for a copy.
-    pub fn restore(&self) {
+    pub(crate) fn restore(&self) {
         for path in files_below(&self.dir) {
             if !self.files.contains_key(&path) {
                 fs::remove_file(path).expect("the file is ours");
@@ -86,7 +86,7 @@ impl Image {
     }
 
     /// Damages a block of the restored files. Returns whether a file has changed.
-    pub fn damage(&self, block: Block<'_>, fault: Fault) -> bool {
+    pub(crate) fn damage(&self, block: Block<'_>, fault: Fault) -> bool {
         let is_register_start = block.offset == 0 && ["epochs", "identity"].contains(&block.kind);
         // A register holds two copies of its value, and this fault would destroy both.
         if is_register_start && matches!(fault, Fault::ZerosToEnd) {

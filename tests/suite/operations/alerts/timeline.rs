@@ -16,13 +16,13 @@ use support::{http, wait};
 use super::{RULES, in_checkout, promtool, regex, used_metric_patterns};
 
 /// The label `job` of all servers.
-pub const JOB: &str = "ringkeeper";
+pub(crate) const JOB: &str = "ringkeeper";
 /// The length of a phase, with one sample per minute. It exceeds the `for` of every alert that a fault causes at once.
 const PHASE_MINUTES: usize = 20;
 
 /// An alert that must fire.
 #[derive(Clone, Copy)]
-pub enum Alert {
+pub(crate) enum Alert {
     /// An alert for the whole ensemble.
     OfJob(&'static str),
     /// An alert for the server with this index.
@@ -41,11 +41,11 @@ impl Alert {
 }
 
 /// The values in one response of `/metrics`, by name and labels. Like Prometheus, it adds `up`.
-pub struct Scrape(BTreeMap<String, f64>);
+pub(crate) struct Scrape(BTreeMap<String, f64>);
 
 impl Scrape {
     /// Returns the value of a metric without labels, if the server has reported it.
-    pub fn get(&self, name: &str) -> Option<i64> {
+    pub(crate) fn get(&self, name: &str) -> Option<i64> {
         self.0.get(name).map(|value| *value as i64)
     }
 
@@ -74,7 +74,7 @@ impl Scrape {
 }
 
 /// Returns whether exactly `count` members have a leader, and that leader reports the others as in sync.
-pub fn is_serving(scrapes: &[Scrape], count: i64) -> bool {
+pub(crate) fn is_serving(scrapes: &[Scrape], count: i64) -> bool {
     let with_leader = scrapes.iter().filter(|scrape| scrape.get("leader_id") > Some(0));
     let synced = |scrape: &Scrape| Some(scrape.get("synced_followers")? + scrape.get("synced_observers")?);
     let synced_by_leader: Vec<i64> = scrapes.iter().filter_map(synced).collect();
@@ -82,7 +82,7 @@ pub fn is_serving(scrapes: &[Scrape], count: i64) -> bool {
 }
 
 /// The recorded phases, and what promtool must find in them.
-pub struct Timeline {
+pub(crate) struct Timeline {
     /// The admin address of each server. Its index is its label `instance`.
     targets: Vec<SocketAddr>,
     /// For each phase, one scrape of each server.
@@ -93,7 +93,7 @@ pub struct Timeline {
 
 impl Timeline {
     /// Creates an empty timeline of the servers with these admin addresses.
-    pub fn new(targets: Vec<SocketAddr>) -> Timeline {
+    pub(crate) fn new(targets: Vec<SocketAddr>) -> Timeline {
         Timeline {
             targets,
             phases: Vec::new(),
@@ -102,7 +102,7 @@ impl Timeline {
     }
 
     /// Creates an empty timeline of all members.
-    pub fn of_ensemble(ensemble: &Ensemble) -> Timeline {
+    pub(crate) fn of_ensemble(ensemble: &Ensemble) -> Timeline {
         let targets = (0..ensemble.size()).map(|index| ensemble.admin_address(index));
         Timeline::new(targets.collect())
     }
@@ -110,7 +110,7 @@ impl Timeline {
     /// Scrapes the servers until `has_begun` accepts the result, and adds that as a phase. At its end, `alerts` must
     /// fire, and no others. Returns the scrapes.
     #[track_caller]
-    pub fn record(&mut self, mut has_begun: impl FnMut(&[Scrape]) -> bool, alerts: &[Alert]) -> &[Scrape] {
+    pub(crate) fn record(&mut self, mut has_begun: impl FnMut(&[Scrape]) -> bool, alerts: &[Alert]) -> &[Scrape] {
         let scrapes = wait::value("the servers reach the next phase", || {
             let scrapes: Vec<Scrape> = self.targets.iter().copied().map(Scrape::take).collect();
             (has_begun(&scrapes) && scrapes.iter().all(Scrape::is_at_rest)).then_some(scrapes)
@@ -124,18 +124,18 @@ impl Timeline {
     }
 
     /// Expects that `query` returns at least one series at the end of the latest phase.
-    pub fn expect_result(&mut self, query: &str) {
+    pub(crate) fn expect_result(&mut self, query: &str) {
         self.expect(&format!("group({query})"), &[json!({ "labels": "{}", "value": 1 })]);
     }
 
     /// Returns the names of all recorded metrics.
-    pub fn metric_names(&self) -> BTreeSet<&str> {
+    pub(crate) fn metric_names(&self) -> BTreeSet<&str> {
         let all_series = self.phases.iter().flatten().flat_map(|scrape| scrape.0.keys());
         all_series.map(|series| split_series(series).0).collect()
     }
 
     /// Runs promtool, and fails unless all expectations hold.
-    pub fn check(self) {
+    pub(crate) fn check(self) {
         let test = json!({
             "interval": "1m",
             "input_series": self.input_series(),

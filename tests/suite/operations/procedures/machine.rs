@@ -35,7 +35,7 @@ const MOUNTS: &str = r#"cd "$1" && mkdir data layers && mount -t tmpfs tmpfs lay
     mkdir -p /etc/ringkeeper /var/lib/ringkeeper && mount --bind data /var/lib/ringkeeper"#;
 
 /// One host. Dropping it kills its server.
-pub struct Machine {
+pub(crate) struct Machine {
     host: Arc<Host>,
     mounts: Namespace,
     /// Has the stand-ins, the data, and the files of the service.
@@ -44,7 +44,7 @@ pub struct Machine {
 
 impl Machine {
     /// Sets up each host of `network`, which has at most three.
-    pub fn all_in(network: &Network) -> Vec<Machine> {
+    pub(crate) fn all_in(network: &Network) -> Vec<Machine> {
         needs::programs(&["flock"]);
         let mut hosts_file = "127.0.0.1 localhost\n".to_owned();
         for (host, name) in network.hosts().iter().zip(NAMES) {
@@ -67,7 +67,7 @@ impl Machine {
     }
 
     /// Runs a shell script on this host. It ends at the first command that fails.
-    pub fn run(&self, script: &str) -> Finished {
+    pub(crate) fn run(&self, script: &str) -> Finished {
         let binary = Path::new(env!("CARGO_BIN_EXE_ringkeeper"));
         let binary_folder = binary.parent().expect("the binary is in a directory").display();
         let stand_ins = self.directory.path().display();
@@ -83,13 +83,13 @@ impl Machine {
     }
 
     /// Writes `/etc/ringkeeper/zoo.cfg`.
-    pub fn configure(&self, text: &str) {
+    pub(crate) fn configure(&self, text: &str) {
         let path = self.mounts.folder().join("root/etc/ringkeeper/zoo.cfg");
         fs::write(path, text).expect("the overlay is writable");
     }
 
     /// Returns the process id of the server that was started last.
-    pub fn server_process_id(&self) -> String {
+    pub(crate) fn server_process_id(&self) -> String {
         fs::read_to_string(self.directory.path().join("pid")).expect("a server was started")
     }
 }

@@ -21,12 +21,12 @@ use crate::security::tls;
 use crate::start;
 
 /// A client address that differs from the proxy's.
-pub const OTHER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+pub(crate) const OTHER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 const IP_IDENTITY: &str = "ip:127.0.0.2";
 const ALICE_IDENTITY: &str = "x509:CN=alice,O=Example";
 
 /// Connects to `address` from the local address `source`. Reads have a timeout.
-pub fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpStream {
+pub(crate) fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpStream {
     let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
     let stream = TcpStream::from(socket.expect("a socket can be made"));
     rustix::net::bind(&stream, &SocketAddr::from((source, 0))).expect("it is a local address");
@@ -46,13 +46,13 @@ fn connect_tls(address: SocketAddr, authority: &Authority, key: Option<&str>) ->
 }
 
 /// A session on any stream.
-pub struct Client<S> {
+pub(crate) struct Client<S> {
     stream: S,
 }
 
 impl<S: Read + Write> Client<S> {
     /// Opens a session. Returns `None` if the connection is closed instead.
-    pub fn open(stream: S) -> Option<Self> {
+    pub(crate) fn open(stream: S) -> Option<Self> {
         let mut client = Client { stream };
         client.exchange(&Handshake::default().encode())?;
         Some(client)

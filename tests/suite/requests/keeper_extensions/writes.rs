@@ -11,7 +11,7 @@ use super::*;
 const ADMIN: i32 = 16;
 
 /// Runs a multi with every kind of result, and one that fails.
-pub fn check_multis(session: &mut Session) {
+pub(crate) fn check_multis(session: &mut Session) {
     const CHILDREN: usize = 3000;
     /// The children, and `/m` itself.
     const SUBTREE_SIZE: i32 = CHILDREN as i32 + 1;

@@ -15,7 +15,7 @@ const DATA_WATCHER: i32 = 2;
 
 /// What a generation consists of, and how it goes away.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// Znodes that are deleted.
     Persistent,
     /// Likewise, but they belong to the session.
@@ -30,7 +30,7 @@ pub enum Kind {
 
 /// Znodes or watches, of which every `survivor_step`th is kept.
 #[derive(Clone, Copy, Debug)]
-pub struct Generation {
+pub(crate) struct Generation {
     /// Distinguishes the paths from those of other generations.
     pub id: usize,
     pub kind: Kind,
@@ -45,7 +45,7 @@ type Request = (i32, Vec<u8>);
 
 impl Generation {
     /// Draws a generation of up to 80 MiB.
-    pub fn draw(id: usize, random: &mut Random) -> Generation {
+    pub(crate) fn draw(id: usize, random: &mut Random) -> Generation {
         let kind = random.pick(&[
             Kind::Persistent,
             Kind::Ephemeral,
@@ -67,18 +67,18 @@ impl Generation {
     }
 
     /// Adds the whole generation. Returns false if the server has refused a part.
-    pub fn add(self, session: &mut Session) -> bool {
+    pub(crate) fn add(self, session: &mut Session) -> bool {
         self.send(session, (0..self.len()).map(|number| self.addition(number)))
     }
 
     /// Removes all but the survivors.
-    pub fn thin_out(self, session: &mut Session) {
+    pub(crate) fn thin_out(self, session: &mut Session) {
         let removed = (0..self.len()).filter(|number| !self.survives(*number));
         assert!(self.send(session, removed.map(|number| self.removal(number))));
     }
 
     /// Adds only what [`thin_out`](Generation::thin_out) leaves.
-    pub fn add_remains(self, session: &mut Session) {
+    pub(crate) fn add_remains(self, session: &mut Session) {
         let remains = (0..self.len()).filter_map(|number| {
             if self.survives(number) {
                 return Some(self.addition(number));
@@ -90,7 +90,7 @@ impl Generation {
     }
 
     /// Asserts that the survivors have their payloads. Watches must belong to `session`.
-    pub fn assert_survivors_are_intact(self, session: &mut Session) {
+    pub(crate) fn assert_survivors_are_intact(self, session: &mut Session) {
         // Each check takes a round trip.
         let checked = (0..self.len()).step_by(self.survivor_step).step_by(7);
         for number in checked {

@@ -29,7 +29,7 @@ fn start_with_key() -> (Server, SocketAddr) {
 }
 
 /// Empties the file with the server's key, so that commands run as they do on another host.
-pub fn hide_key(server: &Server) {
+pub(crate) fn hide_key(server: &Server) {
     wait_for_key(server);
     fs::write(key_file(server), "").expect("the key is writable");
 }

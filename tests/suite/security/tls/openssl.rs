@@ -10,7 +10,12 @@ use super::LIMIT;
 
 /// Sends `ruok` with OpenSSL's client, using the certificate `name` if given. Returns whether the server answers
 /// `imok`.
-pub fn openssl_is_served(authority: &Authority, secure: SocketAddr, name: Option<&str>, options: &[&str]) -> bool {
+pub(crate) fn openssl_is_served(
+    authority: &Authority,
+    secure: SocketAddr,
+    name: Option<&str>,
+    options: &[&str],
+) -> bool {
     openssl_request(authority, secure, name, options, "ruok") == "imok"
 }
 

@@ -19,14 +19,14 @@ use crate::frontend::{Frontend, ReaderAction};
 use crate::mailbox::messages::ConnId;
 
 /// How long a client has to close its side after its last reply has been sent.
-pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The last replies are sent for as long as the client takes some of them in each such period.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(10);
 /// The pause between two checks whether another task has sent the last replies.
 const SENT_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Receives the bytes of one connection, and passes them to the frontend.
-pub struct Reader {
+pub(crate) struct Reader {
     id: ConnId,
     connection: Rc<Connection>,
     /// Notified when the reader may be able to continue after a pause.
@@ -41,7 +41,7 @@ pub struct Reader {
 }
 
 /// The result of polling a reader.
-pub enum Readiness {
+pub(crate) enum Readiness {
     /// The reader is woken when it may be able to continue.
     Waiting,
     /// Its pause has ended, so it needs a turn.
@@ -54,7 +54,7 @@ pub enum Readiness {
 
 impl Reader {
     /// Creates a reader that needs a first turn, because `inbox` may already have bytes.
-    pub fn new(
+    pub(crate) fn new(
         id: ConnId,
         connection: Rc<Connection>,
         resume: Rc<Notify>,
@@ -73,7 +73,7 @@ impl Reader {
     }
 
     /// Returns the slot of the connection in the frontend's table.
-    pub fn slot(&self) -> u32 {
+    pub(crate) fn slot(&self) -> u32 {
         self.id.slot
     }
 
@@ -88,7 +88,7 @@ impl Reader {
     }
 
     /// Takes the action that the frontend has asked for, as far as that is possible without waiting.
-    pub fn poll(&mut self) -> Readiness {
+    pub(crate) fn poll(&mut self) -> Readiness {
         let context = &mut Context::from_waker(&self.waker);
         let readiness = match self.action {
             ReaderAction::Receive => match self.connection.poll_receive(context, &mut self.inbox) {
@@ -111,14 +111,14 @@ impl Reader {
     }
 
     /// Lets the frontend handle the received bytes, and decide what the reader does next.
-    pub fn serve(&mut self, frontend: &mut Frontend, now: Now) {
+    pub(crate) fn serve(&mut self, frontend: &mut Frontend, now: Now) {
         // The frontend now checks everything that an earlier notification was about.
         self.resume.take();
         self.action = frontend.on_bytes(self.id, &mut self.inbox, now);
     }
 
     /// Sends the last replies if the frontend has asked for that, and removes the connection.
-    pub async fn close(mut self: Box<Self>, roles: Rc<Roles>) {
+    pub(crate) async fn close(mut self: Box<Self>, roles: Rc<Roles>) {
         if self.action == ReaderAction::Finish {
             send_while_client_reads(&self.connection).await;
             self.connection.finish(&mut self.inbox, CLOSE_TIMEOUT).await;
@@ -130,7 +130,7 @@ impl Reader {
 }
 
 /// Removes a connection from the frontend, in as many slices as that takes.
-pub async fn disconnect(roles: &Roles, id: ConnId) {
+pub(crate) async fn disconnect(roles: &Roles, id: ConnId) {
     while roles.serve_client(Now::read(), |frontend| frontend.disconnect(id)) {
         runtime::yield_now().await;
     }

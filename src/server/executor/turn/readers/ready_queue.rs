@@ -11,7 +11,7 @@ use std::task::{Poll, Wake, Waker};
 
 /// Collects wake-ups for the task that runs the readers.
 #[derive(Default)]
-pub struct ReadyQueue {
+pub(crate) struct ReadyQueue {
     state: Mutex<State>,
 }
 
@@ -30,13 +30,13 @@ struct SlotWaker {
 
 impl ReadyQueue {
     /// Returns a waker that adds `slot` to the queue.
-    pub fn waker(self: &Arc<Self>, slot: u32) -> Waker {
+    pub(crate) fn waker(self: &Arc<Self>, slot: u32) -> Waker {
         let queue = Arc::clone(self);
         Arc::new(SlotWaker { queue, slot }).into()
     }
 
     /// Adds `slot` to the queue.
-    pub fn push(&self, slot: u32) {
+    pub(crate) fn push(&self, slot: u32) {
         let mut state = self.state();
         state.slots.push_back(slot);
         let task = state.task.take();
@@ -48,7 +48,7 @@ impl ReadyQueue {
 
     /// Waits for a slot, and moves all slots to `taken`, which must be empty. The tasks that are runnable always run
     /// first, so that busy readers cannot starve them.
-    pub async fn take_all(&self, taken: &mut VecDeque<u32>) {
+    pub(crate) async fn take_all(&self, taken: &mut VecDeque<u32>) {
         let mut has_waited = false;
         poll_fn(|cx| {
             let mut state = self.state();

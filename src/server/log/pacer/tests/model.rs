@@ -18,7 +18,7 @@ const STRAGGLERS_MAX: usize = 3;
 
 /// How requests arrive.
 #[derive(Clone, Copy, Debug)]
-pub enum Load {
+pub(crate) enum Load {
     /// Each of these clients sends its next write shortly after the reply. It suits only a single server.
     Clients(u64),
     /// This many writes per second arrive at random times.
@@ -27,7 +27,7 @@ pub enum Load {
 
 /// How the requests reach the volumes.
 #[derive(Clone, Copy)]
-pub enum Writer {
+pub(crate) enum Writer {
     /// Through a log with an adaptive pacer.
     Adaptive,
     /// Through a log with one write at a time.
@@ -37,7 +37,7 @@ pub enum Writer {
 }
 
 /// One server's log.
-pub struct Run {
+pub(crate) struct Run {
     pub pacer: Pacer,
     pub writes: u64,
     pub overlapping_writes: u64,
@@ -66,7 +66,7 @@ struct Batch {
 }
 
 /// Returns the median and the 99th percentile of the commit latency, in ms. Three members commit with the second.
-pub fn percentiles(model: Model, load: Load, members: usize, writer: Writer) -> [f64; 2] {
+pub(crate) fn percentiles(model: Model, load: Load, members: usize, writer: Writer) -> [f64; 2] {
     let path = if members == 1 {
         CommitPath::OwnDisk
     } else {
@@ -91,7 +91,7 @@ pub fn percentiles(model: Model, load: Load, members: usize, writer: Writer) -> 
 
 impl Run {
     /// Runs a log until all requests are durable. Only the volume depends on the `seed`.
-    pub fn complete(model: Model, load: Load, seed: u64, pacer: Pacer) -> Run {
+    pub(crate) fn complete(model: Model, load: Load, seed: u64, pacer: Pacer) -> Run {
         let mut run = Run::new(model, load, seed, pacer);
         run.finish();
         run

@@ -16,7 +16,7 @@ const HELD_MAX_BYTES: usize = 16 << 20;
 
 /// The held packets of one connection.
 #[derive(Debug, Default)]
-pub struct HeldPackets {
+pub(crate) struct HeldPackets {
     /// Each packet with the memory that it takes.
     packets: VecDeque<(PeerPacket, usize)>,
     bytes: usize,
@@ -37,7 +37,7 @@ impl HeldPackets {
     }
 
     /// Holds a packet that was decoded from `encoded_len` bytes.
-    pub fn push(&mut self, mut packet: PeerPacket, encoded_len: usize) {
+    pub(crate) fn push(&mut self, mut packet: PeerPacket, encoded_len: usize) {
         if let PeerPacket::Request(request) = &mut packet {
             // The body is a slice of a receive buffer, and would keep all of that allocated.
             request.body = Bytes::copy_from_slice(&request.body);
@@ -48,7 +48,7 @@ impl HeldPackets {
     }
 
     /// Takes the oldest packet.
-    pub fn pop(&mut self) -> Option<PeerPacket> {
+    pub(crate) fn pop(&mut self) -> Option<PeerPacket> {
         let (packet, bytes) = self.packets.pop_front()?;
         self.bytes -= bytes;
         if self.packets.is_empty() {
@@ -59,12 +59,12 @@ impl HeldPackets {
 
     /// Whether no packet is held.
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.packets.is_empty()
     }
 
     /// Whether no further packet may be read.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes >= HELD_MAX_BYTES
     }
 }

@@ -17,7 +17,7 @@ use crate::link::messages::{AddressHint, MemberPort};
 
 /// The addresses at which the other members were seen.
 #[derive(Debug, Default)]
-pub struct AddressHints {
+pub(crate) struct AddressHints {
     by_member: BTreeMap<Sid, Sightings>,
 }
 
@@ -81,7 +81,7 @@ impl AddressHints {
 
     /// Handles a failed dial that had `hint`. The server at the name may have failed the handshake, after it had kept
     /// the hint from being dialled.
-    pub fn on_dial_failed(&mut self, sid: Sid, hint: Option<AddressHint>) {
+    pub(crate) fn on_dial_failed(&mut self, sid: Sid, hint: Option<AddressHint>) {
         match hint {
             Some(AddressHint::Fallback(_) | AddressHint::LastResort(_)) => self.prefer_hint(sid),
             Some(AddressHint::Replacement(_)) => self.forget(sid),
@@ -112,7 +112,7 @@ impl AddressHints {
     }
 
     /// Leaves only the host name of `sid`.
-    pub fn forget(&mut self, sid: Sid) {
+    pub(crate) fn forget(&mut self, sid: Sid) {
         self.by_member.remove(&sid);
     }
 

@@ -21,7 +21,7 @@ const ENCODED_KEPT_MAX_BYTES: usize = 256 * 1024;
 
 /// The encoded proposals of this turn.
 #[derive(Default)]
-pub struct SharedProposals {
+pub(crate) struct SharedProposals {
     encoded: Vec<u8>,
     /// The zxid of each proposal, and its position in `encoded`.
     packets: Vec<(Zxid, Range<usize>)>,
@@ -29,7 +29,7 @@ pub struct SharedProposals {
 
 /// The packets of this turn for one connection.
 #[derive(Debug, Default)]
-pub struct SendQueue {
+pub(crate) struct SendQueue {
     spans: Vec<Span>,
     /// Encoded packets that follow `spans`.
     encoded: Vec<u8>,
@@ -47,7 +47,7 @@ enum Span {
 
 impl SharedProposals {
     /// Takes the encoded proposals, for [`SendQueue::drain`].
-    pub fn take(&mut self) -> Bytes {
+    pub(crate) fn take(&mut self) -> Bytes {
         self.packets.clear();
         take_encoded(&mut self.encoded)
     }
@@ -67,12 +67,12 @@ impl SharedProposals {
 
 impl SendQueue {
     /// Whether nothing is queued.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.spans.is_empty() && self.encoded.is_empty()
     }
 
     /// Encodes a packet.
-    pub fn push(&mut self, packet: &PeerPacket) {
+    pub(crate) fn push(&mut self, packet: &PeerPacket) {
         if let Some(rest) = quorum::encode_around(packet, SHARED_LEN_MIN, &mut self.encoded) {
             self.push_raw(rest.payload);
             self.encoded.extend(rest.tail);
@@ -102,7 +102,7 @@ impl SendQueue {
     }
 
     /// Empties the queue, and returns its bytes. `proposals` is the result of [`SharedProposals::take`].
-    pub fn drain(&mut self, proposals: &Bytes) -> impl Iterator<Item = Bytes> {
+    pub(crate) fn drain(&mut self, proposals: &Bytes) -> impl Iterator<Item = Bytes> {
         self.seal_encoded();
         self.next_shared = 0;
         self.spans.drain(..).map(|span| match span {

@@ -11,17 +11,17 @@ use crate::link::messages::Reached;
 pub(crate) const EPOCH: u32 = 1;
 
 /// An empty summary of messages.
-pub const NOTHING: [&str; 0] = [];
+pub(crate) const NOTHING: [&str; 0] = [];
 
 /// What a leader runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Program {
+pub(crate) enum Program {
     Ringkeeper,
     ZooKeeper,
 }
 
 /// A transaction of the harness's session.
-pub struct SessionTxn {
+pub(crate) struct SessionTxn {
     pub zxid: Zxid,
     pub cxid: i32,
     pub op: TxnOp,
@@ -74,7 +74,7 @@ impl Harness {
     }
 
     /// Lets the other two members agree on `leader`, which runs ZooKeeper and then proposes `epoch`.
-    pub fn elect(&mut self, leader: u64, epoch: u32) {
+    pub(crate) fn elect(&mut self, leader: u64, epoch: u32) {
         self.elect_running(leader, epoch, Program::ZooKeeper);
     }
 
@@ -118,7 +118,7 @@ impl Harness {
     }
 
     /// Sends DIFF and the given transactions, each with its commit.
-    pub fn diff(&mut self, txns: &[SessionTxn]) {
+    pub(crate) fn diff(&mut self, txns: &[SessionTxn]) {
         let last = txns.last().map_or(Zxid::ZERO, |txn| txn.zxid);
         self.receive(Packet::Diff { last });
         for SessionTxn { zxid, cxid, op } in txns {
@@ -128,7 +128,7 @@ impl Harness {
     }
 
     /// Proposes a transaction of the session.
-    pub fn proposal(&mut self, zxid: Zxid, cxid: i32, op: TxnOp) {
+    pub(crate) fn proposal(&mut self, zxid: Zxid, cxid: i32, op: TxnOp) {
         let txn = Txn {
             session: SESSION,
             cxid: Xid::new(cxid),
@@ -146,7 +146,7 @@ impl Harness {
     }
 
     /// Completes the sync with the leader of `epoch`.
-    pub fn activate(&mut self, epoch: u32) {
+    pub(crate) fn activate(&mut self, epoch: u32) {
         self.receive(Packet::NewLeader {
             epoch: Epoch::new(epoch),
             config: None,
@@ -155,7 +155,7 @@ impl Harness {
     }
 
     /// Passes the member a packet from its leader.
-    pub fn receive(&mut self, packet: Packet) {
+    pub(crate) fn receive(&mut self, packet: Packet) {
         let mut bytes = Vec::new();
         let unencoded = codec::quorum::encode_around(&PeerPacket::Zab(packet), usize::MAX, &mut bytes);
         assert!(unencoded.is_none());
@@ -231,7 +231,7 @@ impl Harness {
 }
 
 /// Returns the second transaction of the first epoch: a failed write of the session.
-pub fn failed_write(cxid: i32, code: Code) -> SessionTxn {
+pub(crate) fn failed_write(cxid: i32, code: Code) -> SessionTxn {
     SessionTxn {
         zxid: Zxid::new(Epoch::new(EPOCH), 2),
         cxid,
