@@ -59,7 +59,7 @@ const KEY_UPDATE: u8 = 24;
 
 /// The certificate that both sides present and trust.
 static STORE: LazyLock<Store> =
-    LazyLock::new(|| store::open(include_bytes!("../../src/tls/testdata/self.pem"), "").expect("it is PEM"));
+    LazyLock::new(|| store::open(include_bytes!("../../src/base/tls/testdata/self.pem"), "").expect("it is PEM"));
 
 /// Runs `bytes` as a script.
 pub fn fuzz_tls_records(bytes: &[u8]) {

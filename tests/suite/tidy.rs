@@ -179,23 +179,23 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
     ];
     let simulated = [
         "net/",
-        "src/data_dir/",
-        "src/metrics/",
-        "src/process/dump",
-        "src/proxy/",
-        "src/recover/",
-        "src/server/",
-        "src/shared/",
-        "src/status/",
+        "src/service/data_dir/",
+        "src/base/metrics/",
+        "src/service/process/dump",
+        "src/tools/proxy/",
+        "src/tools/recover/",
+        "src/service/server/",
+        "src/service/shared/",
+        "src/service/status/",
     ];
     let not_simulated = [
-        "src/data_dir/offline/hand_back",
-        "src/data_dir/offline/running",
-        "src/data_dir/recovery/read_ahead",
-        "src/proxy/http",
-        "src/proxy/port_check",
-        "src/proxy/service",
-        "src/server/start/zookeeper",
+        "src/service/data_dir/offline/hand_back",
+        "src/service/data_dir/offline/running",
+        "src/service/data_dir/recovery/read_ahead",
+        "src/tools/proxy/http",
+        "src/tools/proxy/port_check",
+        "src/tools/proxy/service",
+        "src/service/server/start/zookeeper",
     ];
 
     let mut problems = Vec::new();
@@ -360,7 +360,7 @@ fn the_readme_names_the_test_command() {
 /// For each known ZooKeeper bug, DEFECTS.md names the test that shows that Ringkeeper does not have it.
 #[test]
 fn tests_cited_in_the_list_of_defects_exist() {
-    let list = fs::read_to_string(root().join("src/zab/DEFECTS.md")).expect("the list is there");
+    let list = fs::read_to_string(root().join("src/pure/zab/DEFECTS.md")).expect("the list is there");
     let sources = rust_files();
     let test_exists = |name: &str| sources.values().any(|text| text.contains(&format!("fn {name}() {{")));
 
@@ -373,7 +373,7 @@ fn tests_cited_in_the_list_of_defects_exist() {
         // Every second piece is between backticks.
         let names: Vec<&str> = last_cell.split('`').skip(1).step_by(2).collect();
         if names.is_empty() || !names.iter().all(|name| test_exists(name)) {
-            problems.push(format!("src/zab/DEFECTS.md: no such test: {row}"));
+            problems.push(format!("src/pure/zab/DEFECTS.md: no such test: {row}"));
         }
     }
     assert_no_problems(problems);

@@ -235,7 +235,7 @@ pub fn system_python() -> Command {
 pub fn web_tool(name: &str) -> Command {
     let program = installed(directory().join("web/node_modules/.bin").join(name));
     let mut command = Command::new(program);
-    command.current_dir(checkout::path("src/admin/page"));
+    command.current_dir(checkout::path("src/service/admin/page"));
     command
 }
 

@@ -26,17 +26,17 @@ pub(crate) fn write_seeds() {
     write("fuzz_snapshot", &snapshots());
 
     write("fuzz_x509_name", &subjects());
-    write("fuzz_key_store", &files_in("../../src/tls/testdata"));
-    write("fuzz_revocation", &files_in("../../src/tls/testdata/revoked"));
-    let certificate = include_bytes!("../../../src/tls/testdata/constrained.der");
+    write("fuzz_key_store", &files_in("../../src/base/tls/testdata"));
+    write("fuzz_revocation", &files_in("../../src/base/tls/testdata/revoked"));
+    let certificate = include_bytes!("../../../src/base/tls/testdata/constrained.der");
     write("fuzz_certificate", &[certificate]);
-    let key_store = include_bytes!("../../../src/tls/testdata/both.jks");
+    let key_store = include_bytes!("../../../src/base/tls/testdata/both.jks");
     write("fuzz_jks", &[&key_store[JKS_MAGIC_LEN..]]);
 }
 
 /// Returns encoded certificate subjects, which are the first column of a table.
 fn subjects() -> Vec<Vec<u8>> {
-    let table = include_str!("../../../src/tls/testdata/names.tsv");
+    let table = include_str!("../../../src/base/tls/testdata/names.tsv");
     let column = table.lines().filter_map(|line| line.split('\t').next());
     column.map(decode_hex).collect()
 }
@@ -70,7 +70,7 @@ fn captured(path: &Path) -> Vec<u8> {
 
 /// Returns the codec tests' captures whose names contain `part`, sorted by name.
 fn captures(part: &str) -> Vec<Vec<u8>> {
-    captures_in(&["../../src/codec/testdata", PROTO_CAPTURES], part)
+    captures_in(&["../../src/base/codec/testdata", PROTO_CAPTURES], part)
 }
 
 fn captures_in(folders: &[&str], part: &str) -> Vec<Vec<u8>> {

@@ -89,7 +89,7 @@ fn quotas() -> Vec<Vec<u8>> {
 
 /// Returns a fuzzer dictionary of setting names, taken from the golden file of effective settings.
 fn dictionary() -> String {
-    let listed = home().join("../../src/config/load/effective.golden");
+    let listed = home().join("../../src/service/config/load/effective.golden");
     let listed = fs::read_to_string(listed).expect("the list is there");
     let names = listed.lines().filter_map(|line| Some(line.split_once('=')?.0));
     let words = [

@@ -1,4 +1,4 @@
-//! A follower's steps, as in `learning.rs` and `looking.rs` of `src/server/replica`.
+//! A follower's steps, as in `learning.rs` and `looking.rs` of `src/service/server/replica`.
 
 use super::state::{Reply, Request, Stage, State, Txn, Write};
 use super::{Bug, Sessions};

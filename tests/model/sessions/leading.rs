@@ -1,4 +1,4 @@
-//! The leader's steps, as in `leading.rs` and `requests/resume.rs` of `src/server/replica`.
+//! The leader's steps, as in `leading.rs` and `requests/resume.rs` of `src/service/server/replica`.
 //!
 //! A ZooKeeper leader logs no fence, refuses no move, dismisses no connection, and may handle a revalidation before the
 //! requests that precede it.

@@ -1,4 +1,4 @@
-//! Checks the durability rules of `src/zab/DESIGN.md` for each member. Whatever a member reports to its leader must be
+//! Checks the durability rules of `src/pure/zab/DESIGN.md` for each member. Whatever a member reports to its leader must be
 //! on the member's disk at that moment, and must still be there after a crash.
 //!
 //! Data loss always starts with a member forgetting something, long before a client could miss a transaction. The

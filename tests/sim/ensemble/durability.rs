@@ -1,4 +1,4 @@
-//! Checks the durability rules of `src/zab/DESIGN.md` that concern only one server process and its own disk.
+//! Checks the durability rules of `src/pure/zab/DESIGN.md` that concern only one server process and its own disk.
 //! [`promises`](crate::check::promises) has those that outlive a process.
 //!
 //! | Must be durable | Before the member |

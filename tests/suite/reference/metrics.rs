@@ -129,7 +129,7 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
         .collect();
     assert!(
         unlisted.is_empty(),
-        "describe these in src/metrics/catalog.rs: {unlisted:?}"
+        "describe these in src/base/metrics/catalog.rs: {unlisted:?}"
     );
 
     for gauge in [catalog::SERVER, catalog::MEMBER, catalog::LEADER, catalog::QUOTA].concat() {
@@ -181,7 +181,7 @@ fn recorded_metrics() -> Vec<Metric> {
 }
 
 fn description(name: &str) -> String {
-    catalog::description(name).unwrap_or_else(|| panic!("describe {name} in src/metrics/catalog.rs"))
+    catalog::description(name).unwrap_or_else(|| panic!("describe {name} in src/base/metrics/catalog.rs"))
 }
 
 impl Metric {

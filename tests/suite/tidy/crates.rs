@@ -8,37 +8,41 @@ use toml::{Table, Value};
 use super::{assert_no_problems, code, root, rust_files, without_tests};
 
 /// Crates without access to clocks, files, sockets or threads.
-pub(super) const PURE: [&str; 4] = ["src/ids", "src/probe", "src/tree", "src/zab"];
+pub(super) const PURE: [&str; 4] = ["src/pure/ids", "src/pure/probe", "src/pure/tree", "src/pure/zab"];
 /// The libraries that pure crates may use. None of them needs std.
 const PURE_LIBRARIES: [&str; 4] = ["bytes", "hashbrown", "crc32fast", "thiserror"];
 /// Each crate of the product: its name, its folder, and the crates that it may depend on directly. It may also use `ids`,
 /// `probe`, `random`, and whatever its dependencies use.
 const PRODUCT: [(&str, &str, &[&str]); 35] = [
-    ("ids", "src/ids", &[]),
-    ("probe", "src/probe", &[]),
-    ("random", "src/random", &[]),
-    ("tree", "src/tree", &[]),
-    ("zab", "src/zab", &[]),
+    ("ids", "src/pure/ids", &[]),
+    ("probe", "src/pure/probe", &[]),
+    ("random", "src/base/random", &[]),
+    ("tree", "src/pure/tree", &[]),
+    ("zab", "src/pure/zab", &[]),
     ("proto", "net/proto", &[]),
     ("storage", "storage", &["runtime"]),
     ("tuning", "tuning", &[]),
-    ("output", "src/output", &[]),
-    ("time_format", "src/time_format", &[]),
-    ("user_file", "src/user_file", &[]),
-    ("tls", "src/tls", &["user_file"]),
-    ("sasl", "src/sasl", &[]),
-    ("runtime", "src/runtime", &["tuning"]),
+    ("output", "src/base/output", &[]),
+    ("time_format", "src/base/time_format", &[]),
+    ("user_file", "src/base/user_file", &[]),
+    ("tls", "src/base/tls", &["user_file"]),
+    ("sasl", "src/base/sasl", &[]),
+    ("runtime", "src/base/runtime", &["tuning"]),
     ("net", "net", &["proto", "runtime"]),
-    ("http", "src/http", &["output", "proto"]),
-    ("codec", "src/codec", &["proto", "tree", "zab"]),
-    ("config", "src/config", &["proto", "tls", "sasl", "tuning"]),
-    ("client", "src/client", &["proto", "sasl", "tree", "zab"]),
-    ("recipe", "src/recipe", &["client"]),
-    ("shell", "src/cli", &["recipe", "output", "time_format", "user_file"]),
-    ("load", "src/load", &["client", "net", "output", "time_format"]),
+    ("http", "src/base/http", &["output", "proto"]),
+    ("codec", "src/base/codec", &["proto", "tree", "zab"]),
+    ("config", "src/service/config", &["proto", "tls", "sasl", "tuning"]),
+    ("client", "src/library/client", &["proto", "sasl", "tree", "zab"]),
+    ("recipe", "src/library/recipe", &["client"]),
+    (
+        "shell",
+        "src/tools/shell",
+        &["recipe", "output", "time_format", "user_file"],
+    ),
+    ("load", "src/tools/load", &["client", "net", "output", "time_format"]),
     (
         "backup",
-        "src/backup",
+        "src/tools/backup",
         &[
             "client",
             "codec",
@@ -49,23 +53,27 @@ const PRODUCT: [(&str, &str, &[&str]); 35] = [
             "user_file",
         ],
     ),
-    ("metrics", "src/metrics", &["tree"]),
-    ("status", "src/status", &["config", "metrics", "runtime", "time_format"]),
-    ("security", "src/security", &["http", "status"]),
-    ("shared", "src/shared", &["status", "storage"]),
-    ("process", "src/process", &["security"]),
-    ("data_dir", "src/data_dir", &["codec", "process", "shared"]),
-    ("admin", "src/admin", &["client", "data_dir", "http", "net"]),
-    ("server", "src/server", &["admin"]),
-    ("recover", "src/recover", &["server"]),
+    ("metrics", "src/base/metrics", &["tree"]),
+    (
+        "status",
+        "src/service/status",
+        &["config", "metrics", "runtime", "time_format"],
+    ),
+    ("security", "src/service/security", &["http", "status"]),
+    ("shared", "src/service/shared", &["status", "storage"]),
+    ("process", "src/service/process", &["security"]),
+    ("data_dir", "src/service/data_dir", &["codec", "process", "shared"]),
+    ("admin", "src/service/admin", &["client", "data_dir", "http", "net"]),
+    ("server", "src/service/server", &["admin"]),
+    ("recover", "src/tools/recover", &["server"]),
     (
         "proxy",
-        "src/proxy",
+        "src/tools/proxy",
         &["client", "http", "metrics", "net", "output", "time_format", "tls"],
     ),
     (
         "command",
-        "src/command",
+        "src/tools/command",
         &["recover", "proxy", "shell", "load", "backup"],
     ),
     ("ringkeeper", "src", &["command"]),
@@ -240,7 +248,7 @@ fn only_the_runtime_depends_on_a_driver() {
         assert_eq!(
             users,
             ["ringkeeper-runtime"],
-            "only src/runtime may depend on {library}"
+            "only src/base/runtime may depend on {library}"
         );
     }
 }

@@ -176,7 +176,7 @@ const SERVER_LAYERS: [&[&str]; 7] = [
 
 /// Returns the top-level module of the server that contains the file `path`.
 fn server_module(path: &str) -> String {
-    let module = module_of(path, "src/server");
+    let module = module_of(path, "src/service/server");
     module.into_iter().next().unwrap_or_else(|| "lib".to_owned())
 }
 
@@ -191,7 +191,7 @@ fn layer(module: &str) -> usize {
 #[test]
 fn the_servers_modules_depend_on_each_other_in_one_direction() {
     let mut problems = Vec::new();
-    for (path, used_files) in file_dependencies("src/server", &rust_files()) {
+    for (path, used_files) in file_dependencies("src/service/server", &rust_files()) {
         let module = server_module(&path);
         for used_file in used_files {
             let used = server_module(&used_file);

@@ -20,7 +20,7 @@ fn types_have_few_fields() {
 
     let mut problems = Vec::new();
     let mut total = 0;
-    for (path, text) in sources_in("src/server/") {
+    for (path, text) in sources_in("src/service/server/") {
         for found in structs.captures_iter(&text) {
             let name = &found[1];
             let count = fields.find_iter(&found[2]).count();
@@ -37,7 +37,7 @@ fn types_have_few_fields() {
 
 #[test]
 fn the_servers_types_have_methods_in_few_files() {
-    let files = files_by_type("src/server/");
+    let files = files_by_type("src/service/server/");
     assert!(
         files.len() > 50,
         "only {} types were found: the parser is broken",
@@ -55,7 +55,7 @@ fn the_servers_types_have_methods_in_few_files() {
 
 #[test]
 fn the_peer_and_the_tree_have_methods_in_few_files() {
-    for (folder, name) in [("src/zab/", "Peer"), ("src/tree/", "Tree")] {
+    for (folder, name) in [("src/pure/zab/", "Peer"), ("src/pure/tree/", "Tree")] {
         let paths = &files_by_type(folder)[name];
         assert!(paths.len() <= FILES_MAX, "{name} has methods in {paths:?}");
     }

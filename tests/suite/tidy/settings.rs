@@ -10,9 +10,9 @@ use super::crates::PURE;
 use super::{assert_no_problems, is_identifier_char, is_test_file, product_code, rust_files, starts_with_any};
 
 /// The directory that builds the configuration.
-const CONFIG: &str = "src/config";
+const CONFIG: &str = "src/service/config";
 /// The directory with the table of keys.
-const KEYS: &str = "src/config/keys";
+const KEYS: &str = "src/service/config/keys";
 /// Keys with only one allowed value, which the table itself enforces.
 const SINGLE_VALUE_KEYS: [&str; 1] = ["electionAlg"];
 /// Calls that mention a key's name without reading its value.
@@ -125,7 +125,7 @@ fn is_field_read(field: &str, text: &str) -> bool {
 #[test]
 fn every_field_of_the_configuration_is_read_by_the_server() {
     // The mapping of Kerberos principals is in this crate too, but the server runs it for every login.
-    let is_config = |path: &str| path.starts_with(CONFIG) && !path.starts_with("src/config/kerberos");
+    let is_config = |path: &str| path.starts_with(CONFIG) && !path.starts_with("src/service/config/kerberos");
     // Pure crates have fields of the same names, and never see the configuration.
     let server = sources(|path| !is_config(path) && !starts_with_any(path, &PURE));
 

@@ -189,8 +189,8 @@ fn memory_disk_and_scrubbing_are_displayed() {
 
 /// The scripts that compute the headline.
 const HEADLINE_SCRIPT: &str = concat!(
-    include_str!("../../../../src/admin/page/words.js"),
-    include_str!("../../../../src/admin/page/verdict.js"),
+    include_str!("../../../../src/service/admin/page/words.js"),
+    include_str!("../../../../src/service/admin/page/verdict.js"),
 );
 
 /// Calls the page's `headline` function directly, because a real ensemble reaches these states slowly or leaves them
