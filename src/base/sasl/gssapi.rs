@@ -16,9 +16,9 @@
 //! has a hash of each first token for as long as its timestamp is valid.
 
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::net::{IpAddr, ToSocketAddrs};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
@@ -33,6 +33,8 @@ const HOST_PLACEHOLDER: &str = "_HOST";
 const NO_SECURITY_LAYER: u8 = 1;
 /// The disk space that is reserved for a replay cache. An entry takes 16 bytes, and is reused after five minutes.
 const REPLAY_CACHE_BYTES: u64 = 1 << 20;
+/// The unit in which `stat` reports the disk space of a file.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The Kerberos service principal of the servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -175,15 +177,22 @@ pub fn check(keytab: &Path) -> Result<(), GssError> {
     Credentials::of_keytab(keytab, unused_cache).map(drop)
 }
 
-/// Creates a missing replay cache with space for its entries, so that logins continue when the disk fills up.
-fn reserve(replay_cache: &Path) {
+/// Reserves disk space for a replay cache, so that logins continue when the disk fills up. Creates the file if it is
+/// missing, and keeps its entries otherwise. This blocks.
+pub fn reserve(replay_cache: &Path) {
+    let is_reserved = |metadata: Metadata| metadata.blocks() * STAT_BLOCK_BYTES >= REPLAY_CACHE_BYTES;
+    if replay_cache.metadata().is_ok_and(is_reserved) {
+        return;
+    }
+
     // If either call fails, the library takes space when it needs it, and reports any error.
-    let created = File::options()
+    let opened = File::options()
         .write(true)
-        .create_new(true)
+        .create(true)
+        .truncate(false)
         .mode(0o600)
         .open(replay_cache);
-    if let Ok(file) = created {
+    if let Ok(file) = opened {
         let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, REPLAY_CACHE_BYTES);
     }
 }
@@ -203,6 +212,7 @@ impl Exchange {
 
     /// Verifies the client's ticket, and returns the server's proof. If the client wants none, the offer follows.
     fn accept_ticket(&mut self, keytab: &Path, replay_cache: &Path, token: &[u8]) -> Result<GssStep, GssError> {
+        // The disk may have been full at startup.
         reserve(replay_cache);
         // Read the keytab each time, because it may have been replaced.
         let credentials = Credentials::of_keytab(keytab, replay_cache)?;

@@ -17,7 +17,7 @@ use admin::tls::AdminTls;
 use admin::{AccessState, AdminState, PageHistory, RestoreGate};
 use client::internal::transport;
 use config::auto_limits::Copies;
-use config::{AdminSettings, AdminTlsSettings, Config, EffectiveSetting, TlsStores, without_secrets};
+use config::{AdminSettings, AdminTlsSettings, Config, EffectiveSetting, MemberVerifier, TlsStores, without_secrets};
 use data_dir::host::OsHost;
 use data_dir::offline::restored;
 use data_dir::recovery;
@@ -183,7 +183,20 @@ fn claim_data(config: &Config) -> Result<(Vec<DirLock>, Option<ZooKeeperWatch>),
     recovery::refuse_foreign_data(config, &paths)?;
     let locks = recovery::lock(&paths, config)?;
     let watch = ZooKeeperWatch::begin(config)?;
+    if verifies_tickets(config) {
+        sasl::gssapi::reserve(&config::kerberos::replay_cache(&config.local.data_dir));
+    }
     Ok((locks, watch))
+}
+
+/// Returns whether clients or other members log in to this server with Kerberos.
+fn verifies_tickets(config: &Config) -> bool {
+    let member_login = config
+        .membership
+        .as_ref()
+        .and_then(|membership| membership.login.as_ref());
+    let is_for_members = member_login.is_some_and(|login| matches!(login.others, MemberVerifier::Tickets(_)));
+    is_for_members || config.local.auth.sasl.keytab.is_some()
 }
 
 fn admin_state(

@@ -6,7 +6,6 @@
 //! <base>/identity                   which member owns the data, and which log belongs to it
 //! <base>/left-ensemble              where the log ended when a member's data last began to run standalone
 //! <base>/member-list[.*]            the configured member lists, to detect edits; only with reconfigEnabled
-//! <base>/replay-cache               the Kerberos logins of the last minutes, which must not succeed again
 //! <base>/stamp                      detects whether the directory was copied since the last start
 //! <base>/within-data-limit          exists if the data has been under ringkeeper.dataMemoryMb=auto
 //! <base>/zookeeper-files            ZooKeeper's files as they were at an import or export in the same directories

@@ -1,6 +1,7 @@
 //! Kerberos on a read-only root, where the library's own directory for replay caches cannot be written. Every login
 //! failed there. A login must succeed, and a recorded one must not succeed again.
 
+use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
@@ -10,8 +11,9 @@ use sasl::packet::{MAGIC, Status};
 use support::client::{Connection, Received, Session};
 use support::command;
 use support::ensemble::{self, Ensemble};
+use support::http::{get_as, post};
 use support::kerberos::Realm;
-use support::server::{Server, Settings};
+use support::server::{Server, Settings, free_address};
 use support::wire::{Reader, Writer, code, opcode};
 
 use super::members::with_tickets;
@@ -28,9 +30,9 @@ fn on_read_only_root(settings: Settings) -> Settings {
 }
 
 /// Starts a server whose clients log in with Kerberos. The realm must have the service's keytab.
-fn start_server(realm: &Realm) -> Server {
+fn start_server(realm: &Realm, settings: Settings) -> Server {
     let login_file = ticket_file("Server", realm, SERVICE, KEYTAB);
-    let settings = Settings::new()
+    let settings = settings
         .environment("KRB5_CONFIG", realm.path("krb5.conf").display())
         .property("java.security.auth.login.config", login_file);
     Server::start(&under_test(), on_read_only_root(settings))
@@ -85,7 +87,7 @@ fn relay_one_client(listener: &TcpListener, server_address: SocketAddr) -> Vec<V
 fn a_clients_login_works_once_even_across_a_restart() {
     let realm = Realm::start();
     realm.keytab(SERVICE, KEYTAB);
-    let mut server = start_server(&realm);
+    let mut server = start_server(&realm, Settings::new());
     let token = record_login(&realm, &server);
     let packet = Writer::new().buffer(Some(&token)).done();
 
@@ -97,6 +99,50 @@ fn a_clients_login_works_once_even_across_a_restart() {
         });
         server.kill();
         server.restart();
+    }
+}
+
+/// Regression: the replay cache was in the directory that a restore replaces.
+#[test]
+#[ignore = "needs other programs"]
+fn a_clients_login_works_once_even_across_a_restore() {
+    let realm = Realm::start();
+    realm.keytab(SERVICE, KEYTAB);
+    let admin = free_address();
+    let mut server = start_server(&realm, Settings::new().admin_port(admin));
+    let token = record_login(&realm, &server);
+
+    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
+    assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
+    server.wait_until_serving().expect("the server starts again");
+
+    let packet = Writer::new().buffer(Some(&token)).done();
+    let answer = Session::open(server.address()).call(opcode::SASL, &packet);
+    assert_eq!(answer, Err(code::AUTH_FAILED));
+    server.wait_for_log("Request is a replay");
+}
+
+/// Regression: only the login that created the replay cache reserved its space.
+#[test]
+#[ignore = "needs root"]
+fn the_first_login_works_on_a_full_disk() {
+    for has_empty_cache in [false, true] {
+        let realm = Realm::start();
+        realm.keytab(SERVICE, KEYTAB);
+        let small_disk = Settings::new()
+            .property("jute.maxbuffer", 65_536)
+            .property("ringkeeper.log.segmentSizeKb", 2048)
+            .disk_mib(64);
+        let mut server = start_server(&realm, small_disk);
+        if has_empty_cache {
+            server.kill();
+            let cache = server.data_dir_from_here().join("version-2/replay-cache");
+            fs::write(cache, b"").expect("the directory is writable");
+            server.restart();
+        }
+
+        server.disk().expect("the server has its own disk").fill();
+        record_login(&realm, &server);
     }
 }
 
@@ -122,7 +168,7 @@ fn a_members_login_works_once_even_across_a_restart() {
     let member = ensemble.wait_for_leader();
     let address = ensemble.quorum_address(member);
     // The token is for the members' service, but none of them has seen it.
-    let token = record_login(&realm, &start_server(&realm));
+    let token = record_login(&realm, &start_server(&realm, Settings::new()));
 
     assert!(accepts(address, &token));
     assert!(!accepts(address, &token));
