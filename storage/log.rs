@@ -390,6 +390,13 @@ impl<D: Disk> Log<D> {
         !self.is_low_on_space() && self.has_room_for(self.options.preallocated_record_len_max())
     }
 
+    /// Returns whether only a next segment can give the log [room](Log::has_room). That can be so while the active
+    /// segment is almost empty, if it was created with other settings.
+    pub(crate) fn waits_for_next_segment(&self) -> bool {
+        let len = record::record_len(self.options.preallocated_record_len_max());
+        !self.state.borrow().fits(len)
+    }
+
     /// Returns whether [`append`](Log::append) would accept a payload of this length now.
     pub fn has_room_for(&self, payload_len: usize) -> bool {
         let state = self.state.borrow();

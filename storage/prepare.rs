@@ -260,8 +260,9 @@ impl<D: Disk> Log<D> {
     /// is long. While writes overlap, there is no short pause: their gaps fill the active segment quickly, and the disk
     /// is so slow that its latency limits the pace.
     ///
-    /// Filling stops when the new segment is needed soon: the active one is half full, `hurry` was called, or a record
-    /// is waiting. The rest stays allocated and reads as zero; only the first write to each block is slower.
+    /// Filling stops when the new segment is needed soon: the active one is half full or has no
+    /// [room](Log::has_room), `hurry` was called, or a record is waiting. The rest stays allocated and reads as zero;
+    /// only the first write to each block is slower.
     async fn pace_filling(&self, filled: u64) -> bool {
         let (used, segment_len) = {
             let active = &self.state.borrow().active;
@@ -269,7 +270,7 @@ impl<D: Disk> Log<D> {
         };
         let is_half_full = used > segment_len / 2;
         let needs_longer_segment = self.requested_segment_len.get() > self.options.segment_len;
-        if is_half_full || self.is_urgent.get() || needs_longer_segment {
+        if is_half_full || self.waits_for_next_segment() || self.is_urgent.get() || needs_longer_segment {
             return false;
         }
 

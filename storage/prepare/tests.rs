@@ -73,6 +73,26 @@ fn record_that_waits_for_the_next_segment_ends_the_throttled_fill() {
     assert!(!block_on(log.pace_filling(0)));
 }
 
+/// Regression: the log had no room, so no record was appended that would have ended the throttled fill.
+#[test]
+fn active_segment_that_is_too_short_for_the_settings_ends_the_throttled_fill() {
+    let disk = MemDisk::new();
+    let (log, _) = open_and_replay(&disk, options());
+    assert!(block_on(log.pace_filling(0)));
+
+    let raised = LogOptions {
+        segment_len: 16 * SEGMENT_LEN,
+        record_len_max: SEGMENT_LEN as usize,
+        ..options()
+    };
+    let (log, _) = open_and_replay(&disk.crash(), raised);
+    assert!(!log.has_room());
+    assert!(!block_on(log.pace_filling(0)));
+
+    block_on(log.prepare_next()).unwrap();
+    assert!(log.has_room());
+}
+
 #[test]
 fn full_disk_is_found_before_a_segment_is_used_that_could_not_be_allocated() {
     let disk = MemDisk::new();
