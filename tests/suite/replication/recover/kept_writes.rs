@@ -8,10 +8,11 @@ use std::process::{Child, Command, Stdio};
 use support::client::Session;
 use support::command::{captured, run, without_host_env};
 use support::ensemble::Ensemble;
-use support::four_letter::metric;
+use support::four_letter::{ask, metric};
 use support::server::{Kind, free_address};
 use support::transcript::Transcript;
 use support::wait::until;
+use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
 use super::{BINARY, LIMIT, create_znode, has_znode, settings, state_dir};
@@ -21,6 +22,8 @@ const PAGE: &str = "operating/lost-writes.md";
 const SERVE_COPY: &str = "ringkeeper server -DdataDir=rescue -DclientPortAddress=127.0.0.1 -DclientPort=12181 \
                           -Dzookeeper.admin.enableServer=false";
 const WRITES: usize = 50;
+/// The last znode of every export.
+const UNCHANGED: &str = "/app/unchanged";
 
 /// The members by their part in the loss.
 const INTACT: usize = 0;
@@ -47,10 +50,11 @@ fn lose_writes(others: &Kind, write: impl FnOnce(&mut Session)) -> Ensemble {
     let kinds = [under_test(), others.clone(), others.clone()];
     let mut ensemble = Ensemble::start(&kinds, settings().admin_port());
     create_znode(&ensemble, INTACT, "/app");
+    create_znode(&ensemble, INTACT, UNCHANGED);
     ensemble.make_leader(INTACT);
     let mut session = ensemble.session(INTACT);
     for index in [REPLACED, BEHIND] {
-        assert!(has_znode(&ensemble, index, "/app"));
+        assert!(has_znode(&ensemble, index, UNCHANGED));
     }
 
     let data_dir = ensemble.member(REPLACED).data_dir();
@@ -69,7 +73,9 @@ fn lose_writes(others: &Kind, write: impl FnOnce(&mut Session)) -> Ensemble {
     ensemble
 }
 
+/// Also changes the subtree's root, so that the first lines of the exports differ, and the last ones do not.
 fn create_many(session: &mut Session) {
+    session.set("/app", b"changed", ANY_VERSION).expect("a quorum serves");
     for number in 0..WRITES {
         let created = session.create(&format!("/app/{number}"), b"acknowledged", PERSISTENT);
         created.expect("a quorum serves");
@@ -91,7 +97,8 @@ fn section(ensemble: &Ensemble, heading: &str) -> Transcript {
 
 /// Runs the steps of "Importing the writes" on the copy that the steps of `copied` have made.
 fn import_writes(ensemble: &Ensemble, copied: &Transcript, transcript: Transcript) {
-    let port = free_address().port().to_string();
+    let address = free_address();
+    let port = address.port().to_string();
     let mut transcript = transcript.alias("12181", &port);
     let rescue = transcript.directory().join("rescue");
     fs::rename(copied.directory().join("rescue"), rescue).expect("the test owns the directories");
@@ -104,7 +111,10 @@ fn import_writes(ensemble: &Ensemble, copied: &Transcript, transcript: Transcrip
     let server = without_host_env(&mut server).stdout(Stdio::null()).stderr(captured());
     let _server = CopyServer(server.spawn().expect("the binary runs"));
     transcript.check_next(SERVE_COPY, "");
-    transcript.repeat_next();
+    // The first export is not repeated: a server that has started must accept its session.
+    until("the copy's server has started", || {
+        ask(address, "srvr").is_ok_and(|report| report.contains("Mode: standalone"))
+    });
     transcript.finish();
     ensemble.check_equal();
 }
@@ -169,7 +179,7 @@ fn the_manual_gets_back_a_truncated_write() {
         .alias("0x0000000100000005", parts[1])
         .alias("TAIL", &name);
     copying.finish();
-    let importing = section(&ensemble, "Importing the writes").varying(r"\d+ (nodes|created)");
+    let importing = section(&ensemble, "Importing the writes").varying(r"\d+ (nodes|created|replaced|unchanged)");
     import_writes(&ensemble, &copying, importing);
     assert!(has_znode(&ensemble, BEHIND, "/app/0"));
 }
