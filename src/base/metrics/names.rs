@@ -53,7 +53,7 @@ names! {
         SnapshotsLimited = "snapshot_rate_limited_count",
         /// Restores that failed.
         RestoreErrors = "restore_error_count",
-        /// Restore requests rejected by the rate limit, or because another restore was running.
+        /// Restore requests rejected because another restore was running.
         RestoresLimited = "restore_rate_limited_count",
         /// Bytes that the scrubber has read.
         ScrubBytes = "scrub_bytes_count",

@@ -101,8 +101,6 @@ pub struct AdminState {
     pub stop: Stop,
     /// When a snapshot was last requested.
     pub last_snapshot: Mutex<Option<Instant>>,
-    /// When a restore was last requested.
-    pub last_restore: Mutex<Option<Instant>>,
     /// Delays the restart after a restore until the response has been sent.
     pub restore_gate: RestoreGate,
     /// What the checks of callers need besides the configuration.

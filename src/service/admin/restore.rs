@@ -5,6 +5,9 @@
 //!
 //! Invariant: once the new state is saved, the server stops, even if the caller has disconnected. It acknowledges no
 //! write to the old tree after the response.
+//!
+//! Restores run one at a time, and have no other rate limit: a refused one has changed nothing, and an accepted one
+//! ends the process.
 
 mod upload;
 
@@ -72,8 +75,6 @@ enum RestoreError {
     InEnsemble,
     #[error("another restore is running")]
     Busy,
-    #[error("admin.rateLimiterIntervalInMS allows the next restore in {wait_s} s")]
-    RateLimited { wait_s: u64 },
     #[error("cannot write {path}: {source}")]
     Write { path: PathBuf, source: io::Error },
     #[error("the upload is not a valid snapshot: {0}. Nothing was changed")]
@@ -103,7 +104,7 @@ impl RestoreError {
         match self {
             RestoreError::Disabled => StatusCode::SERVICE_UNAVAILABLE,
             RestoreError::InEnsemble => StatusCode::NOT_IMPLEMENTED,
-            RestoreError::Busy | RestoreError::RateLimited { .. } => StatusCode::TOO_MANY_REQUESTS,
+            RestoreError::Busy => StatusCode::TOO_MANY_REQUESTS,
             RestoreError::TooLarge { .. } => StatusCode::INSUFFICIENT_STORAGE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         }
@@ -113,7 +114,7 @@ impl RestoreError {
     fn counter(&self) -> Option<Counter> {
         match self {
             RestoreError::Disabled | RestoreError::InEnsemble => None,
-            RestoreError::Busy | RestoreError::RateLimited { .. } => Some(Counter::RestoresLimited),
+            RestoreError::Busy => Some(Counter::RestoresLimited),
             _ => Some(Counter::RestoreErrors),
         }
     }
@@ -175,8 +176,7 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
 
 /// Checks that a restore may begin, and takes the lock that excludes other restores.
 fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
-    let settings = &admin.config.local.admin;
-    if !settings.restore_enabled {
+    if !admin.config.local.admin.restore_enabled {
         return Err(RestoreError::Disabled);
     }
     if admin.config.membership.is_some() {
@@ -189,15 +189,6 @@ fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
     if admin.stop.reason().is_some() {
         return Err(RestoreError::Busy);
     }
-
-    let mut last = admin.last_restore.lock().unwrap_or_else(PoisonError::into_inner);
-    let pause = Duration::from_millis(settings.copy_pause.into());
-    if let Some(wait) = last.and_then(|last| pause.checked_sub(last.elapsed())) {
-        return Err(RestoreError::RateLimited {
-            wait_s: wait.as_secs() + 1,
-        });
-    }
-    *last = Some(Instant::now());
     Ok(running)
 }
 

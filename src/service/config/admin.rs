@@ -59,7 +59,7 @@ pub struct AdminSettings {
     /// to close connections. Default true, unless snapshots and restores are both disabled, which is how operators
     /// close the port to changes.
     pub balance_enabled: bool,
-    /// `admin.rateLimiterIntervalInMS`: the minimum interval between two restores, in ms. The same number limits
-    /// rate-limited snapshot downloads, but in µs, because ZooKeeper 3.9 interprets it that way. Default 300,000.
+    /// `admin.rateLimiterIntervalInMS`: the minimum interval between two rate-limited snapshot downloads. It is in µs,
+    /// because ZooKeeper 3.9 interprets it that way. Default 300,000.
     pub copy_pause: u32,
 }

@@ -240,7 +240,6 @@ fn admin_state(
         shared,
         stop,
         last_snapshot: Mutex::default(),
-        last_restore: Mutex::default(),
         restore_gate,
         access: AccessState::default(),
         record: PageHistory::default(),

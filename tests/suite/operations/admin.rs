@@ -195,6 +195,14 @@ fn try_session(server: &Server) -> Option<Session> {
 #[test]
 #[ignore = "needs other programs"]
 fn restoring_an_uploaded_snapshot_replaces_the_tree() {
+    for (server, admin) in [start_unlimited(&Kind::ZooKeeper395), start_unlimited(&under_test())] {
+        assert_restore_replaces_tree(&server, admin);
+    }
+}
+
+/// Regression: a refused upload blocked the correct one for five minutes.
+#[test]
+fn a_refused_upload_does_not_delay_the_next_restore() {
     let (server, admin) = start(&under_test());
     let mut session = Session::open(server.address());
     session.create("/a", b"", PERSISTENT).expect("it serves");
@@ -202,13 +210,10 @@ fn restoring_an_uploaded_snapshot_replaces_the_tree() {
 
     let (status, _) = post(admin, "/commands/restore", &snapshot[..snapshot.len() / 2]);
     assert_eq!(status, 500, "a truncated snapshot must be rejected");
-    let (status, _) = post(admin, "/commands/restore", &snapshot);
-    assert_eq!(status, 429, "restores are rate-limited");
     assert!(session.exists("/a", false).is_ok(), "nothing has changed");
 
-    for (server, admin) in [start_unlimited(&Kind::ZooKeeper395), start_unlimited(&under_test())] {
-        assert_restore_replaces_tree(&server, admin);
-    }
+    let (status, body) = post(admin, "/commands/restore", &snapshot);
+    assert_eq!(status, 200, "{body}");
 }
 
 /// Takes a snapshot, creates a znode, and checks that a restore of the snapshot removes that znode.

@@ -60,7 +60,7 @@ pub(super) const KEYS: &[Key] = &[
     key("admin.restore.enabled", Property, ValueKind::Bool, "true")
         .about("Lets an administrator restore a snapshot through the admin port."),
     key("admin.rateLimiterIntervalInMS", Property, natural("ms"), "300000")
-        .about("The minimum interval between restores; snapshot downloads read it as µs, as in ZooKeeper 3.9."),
+        .about("The minimum interval between snapshot downloads. It is read as µs, as in ZooKeeper 3.9."),
     key("audit.enable", Property, ValueKind::Bool, "false")
         .about("Writes an audit log of each change and the client that made it."),
     unset("audit.impl.class", Property, ValueKind::Text)

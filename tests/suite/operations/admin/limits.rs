@@ -110,6 +110,18 @@ fn a_restore_refuses_junk_before_the_rest_has_arrived() {
     }
 }
 
+#[test]
+fn a_restore_is_refused_while_another_upload_arrives() {
+    let (server, admin) = start_patient(Settings::new());
+    let _first = begin_restore(admin, 1 << 20, SNAPSHOT_HEADER);
+    until("the first upload is stored", || {
+        server.data_dir().join("version-2/received").exists()
+    });
+
+    let second = begin_restore(admin, 1 << 20, SNAPSHOT_HEADER);
+    assert_contains(&status_line(&second), "429");
+}
+
 /// Returns the names of a server's snapshots.
 fn snapshots(server: &Server) -> BTreeSet<OsString> {
     let entries = fs::read_dir(server.data_dir_from_here().join("version-2/ringkeeper/snapshots"))
