@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::errln;
-use crate::terminal::escape_if;
+use crate::terminal::{escape_if, json_line};
 
 static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
 /// Set when a write to stdout has failed.
@@ -23,6 +23,12 @@ pub struct PrintError(io::Error);
 /// on stderr and affects the exit code.
 pub fn print_line(line: fmt::Arguments<'_>) {
     print_escaped(format!("{line}\n").as_bytes());
+}
+
+/// Prints compact JSON as one line, which is the same on a terminal and in a pipe. Use it instead of `outln!`, whose
+/// escapes for a terminal are not valid in JSON.
+pub fn print_json(json: &impl fmt::Display) {
+    print_line(format_args!("{}", json_line(json)));
 }
 
 /// Like [`print_line`], for a part of a line.

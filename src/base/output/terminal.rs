@@ -3,7 +3,7 @@
 //! row.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 /// Replaces control characters, and bytes that are not UTF-8, with escapes such as `\x1b`. Tabs and line endings are
 /// kept.
@@ -39,6 +39,24 @@ pub fn escape_field(data: impl AsRef<[u8]>) -> String {
     escaped
 }
 
+/// Formats compact JSON without the control characters that its strings may contain. [`escape`] would replace them with
+/// escapes that JSON does not have.
+pub fn json_line(json: &impl Display) -> String {
+    let text = json.to_string();
+    if !text.contains(char::is_control) {
+        return text;
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            write!(escaped, "\\u{:04x}", u32::from(character)).expect("writing to a String cannot fail");
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
 /// Returns `data`, escaped if it goes to a terminal.
 pub(crate) fn escape_if(is_terminal: bool, data: &[u8]) -> Cow<'_, [u8]> {
     if is_terminal {
@@ -60,6 +78,13 @@ mod tests {
     fn only_text_tabs_and_line_endings_are_kept() {
         assert_eq!(escape("é\ta\r\nb\n".as_bytes()), "é\ta\r\nb\n");
         assert_eq!(escape(b"\x1b[2J\rx\x07\x9b\xc2\x9b"), r"\x1b[2J\x0dx\x07\x9b\x9b");
+    }
+
+    #[test]
+    fn json_needs_no_escapes_on_a_terminal() {
+        let line = json_line(&"\"é\x7f\u{85}\u{9b}\"");
+        assert_eq!(line, r#""é\u007f\u0085\u009b""#);
+        assert_eq!(escape(line.as_bytes()), line);
     }
 
     #[test]

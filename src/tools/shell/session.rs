@@ -8,12 +8,13 @@ use client::internal::sockets::{self, Sessions};
 use client::internal::{Reply, SessionConfig};
 use client::{Client, ClientError, State, Znode};
 use futures_lite::future;
+use output::stdout::print_json;
 use output::{errln, outln};
 use proto::record::{Request, Stat};
 use serde_json::{Value, json};
 
 use crate::failure::CliError;
-use crate::show::{base64, json_line, one_line};
+use crate::show::{base64, one_line};
 use crate::walk::{Visit, Walk, WalkDetail};
 use crate::watch_flag::NO_WATCH;
 
@@ -173,7 +174,7 @@ impl Cli {
     /// Like [`print`](Cli::print), for several lines or a znode's data. The caller must escape the names in `text`.
     pub(super) fn print_text(&self, text: impl Display, json: impl FnOnce() -> Value) {
         if self.as_json {
-            outln!("{}", json_line(&json()));
+            print_json(&json());
         } else {
             outln!("{text}");
         }
@@ -182,7 +183,7 @@ impl Cli {
     /// Like [`print`](Cli::print), for a command that changes znodes. Its text goes to stderr, as in zkCli.
     pub(super) fn report(&self, text: impl Display, json: impl FnOnce() -> Value) {
         if self.as_json {
-            outln!("{}", json_line(&json()));
+            print_json(&json());
         } else {
             errln!("{text}");
         }

@@ -41,22 +41,13 @@ pub(crate) fn from_base64(text: &str) -> Option<Vec<u8>> {
 /// Escapes the control characters of a name, as in `\x0a`, so that it cannot start a row of its own. A valid path has
 /// none, but the id in an ACL can, and so can a path on another kind of server.
 pub fn one_line(name: &str) -> Cow<'_, str> {
-    escape_controls(name, |code| format!("\\x{code:02x}"))
-}
-
-/// Formats JSON without the control characters that its syntax allows, whose escapes for a terminal would be invalid.
-pub fn json_line(json: &impl ToString) -> String {
-    escape_controls(&json.to_string(), |code| format!("\\u{code:04x}")).into_owned()
-}
-
-fn escape_controls(text: &str, escape: fn(u32) -> String) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
-        return Cow::Borrowed(text);
+    if !name.contains(char::is_control) {
+        return Cow::Borrowed(name);
     }
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
+    let mut escaped = String::with_capacity(name.len());
+    for character in name.chars() {
         if character.is_control() {
-            escaped += &escape(character.into());
+            escaped += &format!("\\x{:02x}", u32::from(character));
         } else {
             escaped.push(character);
         }

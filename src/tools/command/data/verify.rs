@@ -7,6 +7,7 @@ use backup::point_in_time::format_time;
 use backup::verify::{VerifiedRange, verify};
 use clap::Args;
 use output::outln;
+use output::stdout::print_json;
 use serde_json::json;
 use tree::owner::OwnerRules;
 use tree::tree::TreeOptions;
@@ -41,11 +42,15 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         },
         digest: true,
     };
-    let print = if arguments.json { print_json } else { print_range };
+    let print = if arguments.json {
+        print_range_as_json
+    } else {
+        print_range
+    };
     exit_code(verify(&arguments.dir, options, |range| print(&range)))
 }
 
-fn print_json(range: &VerifiedRange) {
+fn print_range_as_json(range: &VerifiedRange) {
     let VerifiedRange {
         dir,
         first,
@@ -60,7 +65,7 @@ fn print_json(range: &VerifiedRange) {
         "timeline": dir.to_string_lossy(), "first_zxid": first.to_string(), "last_zxid": last.to_string(),
         "until_ms": last_time, "snapshots": snapshots, "transactions": txns, "nodes": nodes, "digests": compared,
     });
-    outln!("{line}");
+    print_json(&line);
 }
 
 fn print_range(range: &VerifiedRange) {

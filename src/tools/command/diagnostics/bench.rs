@@ -23,6 +23,7 @@ use load::plan::{Access, Load, LoadError};
 use load::report::{Comparison, Measurement, Report};
 use output::cause::with_cause;
 use output::stdout::print;
+use output::terminal::json_line;
 use output::{errln, logging};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -252,7 +253,7 @@ impl Outputs {
 
     /// Prints the report and its warnings, and writes the files, even if printing fails.
     fn write(self, report: &Report) -> Result<(), BenchError> {
-        let as_json = || serde_json::to_string(report).expect("a report has only string keys");
+        let as_json = || json_line(&serde_json::to_string(report).expect("a report has only string keys"));
         let text = if self.prints_json {
             as_json()
         } else {

@@ -11,6 +11,7 @@ use client::internal::roster::Roster;
 use client::members;
 use client::survey::{ServerStats, server_stats, survey};
 use futures_lite::future;
+use output::stdout::print_json;
 use output::{errln, outln};
 use serde_json::json;
 use shell::member_list;
@@ -159,7 +160,7 @@ async fn print_status(
     }
 
     if arguments.json {
-        print_json(servers, &responses, baseline);
+        print_json_lines(servers, &responses, baseline);
     } else {
         let has_priority = responses.iter().flatten().any(|stats| priority(stats).is_some());
         let mut head = COLUMNS.to_vec();
@@ -179,13 +180,13 @@ async fn print_status(
     }
 }
 
-fn print_json(servers: &[Address], responses: &[io::Result<ServerStats>], baseline: Baseline) {
+fn print_json_lines(servers: &[Address], responses: &[io::Result<ServerStats>], baseline: Baseline) {
     for (server, response) in servers.iter().zip(responses) {
         let line = match response {
             Ok(stats) => as_json(server, stats, baseline),
             Err(error) => json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }),
         };
-        outln!("{line}");
+        print_json(&line);
     }
 }
 

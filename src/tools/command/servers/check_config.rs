@@ -13,6 +13,7 @@ use config::{Config, EffectiveSetting, LoadError, LoadedConfig};
 use data_dir::offline::migration;
 use output::cause::with_cause;
 use output::errln;
+use output::terminal::json_line;
 use process::error::RunError;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -203,7 +204,7 @@ fn print(effective: &[EffectiveSetting], limits: &Limits, as_json: bool) -> io::
             if let Some(number) = auto_value {
                 line["auto_value"] = json!(number);
             }
-            writeln!(out, "{line}")?;
+            writeln!(out, "{}", json_line(&line))?;
         } else {
             let note = auto_value.map(|number| format!("  auto is {number} here"));
             writeln!(out, "{setting}{}", note.unwrap_or_default())?;

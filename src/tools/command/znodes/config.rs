@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use client::{Client, ClientError};
-use output::stdout::is_pipe_closed;
+use output::stdout::{is_pipe_closed, print_json};
 use output::terminal::escape_field;
 use output::{errln, outln};
 use recipe::config::{RawSettings, decode, text, write};
@@ -235,7 +235,7 @@ async fn get(
         outln!("{}", text(key, value)?);
     } else if as_json {
         let json = serde_json::to_string(&decode(&settings)?).expect("a map of strings is valid JSON");
-        outln!("{json}");
+        print_json(&json);
     } else {
         for (key, value) in decode(&settings)? {
             outln!("{}={}", escape_key(&key), escape_field(value));
@@ -278,7 +278,7 @@ fn show_changes(before: &RawSettings, current: &RawSettings, as_json: bool) {
         };
         if as_json {
             let fields = json!({ "change": change.name(), "key": key });
-            outln!("{}", with_data(fields, "value", value));
+            print_json(&with_data(fields, "value", value));
         } else {
             outln!("{} {}={}", change.sign(), escape_key(key), escape_field(value));
         }
@@ -287,7 +287,7 @@ fn show_changes(before: &RawSettings, current: &RawSettings, as_json: bool) {
     let change = Change::Removed;
     for key in before.keys().filter(|key| !current.contains_key(*key)) {
         if as_json {
-            outln!("{}", json!({ "change": change.name(), "key": key, "value": null }));
+            print_json(&json!({ "change": change.name(), "key": key, "value": null }));
         } else {
             outln!("{} {}", change.sign(), escape_key(key));
         }

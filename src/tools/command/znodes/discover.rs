@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use client::Client;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
-use output::stdout::is_pipe_closed;
+use output::stdout::{is_pipe_closed, print_json};
 use output::terminal::escape_field;
 use output::{errln, outln};
 use recipe::Cache;
@@ -18,7 +18,6 @@ use recipe::instance::Instance;
 use recipe::services::{ServiceListing, list};
 use recipe::view::Depth;
 use serde_json::json;
-use shell::show::json_line;
 
 use super::change::Change;
 use crate::error::CommandError;
@@ -120,7 +119,7 @@ fn show(listing: &ServiceListing, as_json: bool) {
     }
     if as_json {
         for instance in listing.instances.values() {
-            outln!("{}", json_line(&String::from_utf8_lossy(&instance.to_json())));
+            print_json(&String::from_utf8_lossy(&instance.to_json()));
         }
         return;
     }
@@ -152,10 +151,7 @@ fn row(name: &str, instance: &Instance) -> [String; 3] {
 fn show_changes(before: &ServiceListing, current: &ServiceListing, as_json: bool) {
     let print = |change: Change, name: &str, instance: &Instance| {
         if as_json {
-            outln!(
-                "{}",
-                json_line(&json!({ "change": change.name(), "instance": instance }))
-            );
+            print_json(&json!({ "change": change.name(), "instance": instance }));
         } else {
             let line = format!("{} {}", change.sign(), row(name, instance).join(" "));
             outln!("{}", line.trim_end());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use client::Client;
 use output::outln;
+use output::stdout::print_json;
 use output::terminal::escape_field;
 use recipe::election::participants;
 use recipe::lock::{Lock, Mode};
@@ -77,7 +78,7 @@ async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, Comman
     for (position, candidate) in candidates.iter().enumerate() {
         if arguments.json {
             let fields = json!({ "leads": position == 0 });
-            outln!("{}", with_data(fields, "id", &candidate.data));
+            print_json(&with_data(fields, "id", &candidate.data));
         } else {
             outln!("{}", escape_field(&candidate.data));
         }

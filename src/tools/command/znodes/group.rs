@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use client::Client;
+use output::stdout::print_json;
 use output::terminal::escape_field;
 use output::{errln, outln};
 use recipe::ephemerals::Ephemerals;
@@ -187,7 +188,7 @@ fn show(change: Option<Change>, member: &Member, as_json: bool) {
             Some(change) => json!({ "change": change.name(), "name": name }),
             None => json!({ "name": name }),
         };
-        return outln!("{}", with_data(fields, "data", data));
+        return print_json(&with_data(fields, "data", data));
     }
 
     let row = format!("{}\t{}", escape_field(name), escape_field(data.trim_ascii_end()));

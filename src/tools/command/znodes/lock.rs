@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use client::Client;
+use output::stdout::print_json;
 use output::terminal::escape_field;
 use output::{errln, outln};
 use recipe::election::{Participant, participants};
@@ -160,7 +161,7 @@ async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, Comman
 
     if arguments.json {
         for participant in &participants {
-            outln!("{}", as_json(participant));
+            print_json(&as_json(participant));
         }
     } else if !participants.is_empty() {
         let head = ["state", "mode", "owner", "session", "token", "joined"];

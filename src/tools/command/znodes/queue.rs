@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::Client;
-use output::stdout::{is_output_lost, is_pipe_closed, print_item};
+use output::stdout::{is_output_lost, is_pipe_closed, print_item, print_json};
 use output::{errln, outln};
 use recipe::queue::{Entry, Item, PRIORITY, PRIORITY_MAX, Queue};
 use serde_json::json;
@@ -210,10 +210,7 @@ async fn next(job: &mut Job<'_>, queue: &mut Queue, path: &str) -> Result<Item, 
 
 fn show(entry: &Entry, as_json: bool) {
     if as_json {
-        outln!(
-            "{}",
-            json!({ "priority": entry.priority, "number": entry.number, "taken": entry.is_taken })
-        );
+        print_json(&json!({ "priority": entry.priority, "number": entry.number, "taken": entry.is_taken }));
     } else {
         let state = if entry.is_taken { "taken" } else { "waits" };
         outln!("{:3} {:010} {state}", entry.priority, entry.number);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::ClientError;
-use output::stdout::{is_output_lost, is_pipe_closed, print_item};
+use output::stdout::{is_output_lost, is_pipe_closed, print_item, print_json};
 use output::{errln, outln};
 use recipe::topic::{Message, Retention, Subscription, Topic};
 use serde_json::json;
@@ -359,5 +359,5 @@ fn show(message: &Message, as_json: bool) {
         return print_item(&message.data);
     }
     let fields = json!({ "offset": message.offset, "time_ms": message.time_ms });
-    outln!("{}", with_data(fields, "data", &message.data));
+    print_json(&with_data(fields, "data", &message.data));
 }

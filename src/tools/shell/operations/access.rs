@@ -1,6 +1,7 @@
 //! Commands for ACLs and authentication: `getAcl`, `setAcl`, `addauth` and `whoami`.
 
 use client::internal::decoded;
+use output::stdout::print_json;
 use output::{errln, outln};
 use proto::record::{GetAclRequest, GetAclResponse, Request, SetAclRequest, SetAclResponse, WhoAmIResponse};
 use serde_json::json;
@@ -10,7 +11,7 @@ use super::nodes::show_stat;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::session::Cli;
-use crate::show::{acl_text, json_line, one_line, parse_acl, stat_json, stat_text};
+use crate::show::{acl_text, one_line, parse_acl, stat_json, stat_text};
 use crate::walk::WalkDetail;
 
 /// Runs `getAcl`, which prints each entry on two lines, as zkCli does.
@@ -22,7 +23,7 @@ pub(super) async fn get_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError
     if cli.as_json {
         let list: Vec<String> = response.acl.iter().map(acl_text).collect();
         let json = json!({ "acl": list, "stat": stat_json(&response.stat) });
-        outln!("{}", json_line(&json));
+        print_json(&json);
         return Ok(());
     }
 

@@ -10,15 +10,15 @@ use std::io::{self, IsTerminal, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 
 use indicatif::ProgressBar;
-use output::stdout::is_output_lost;
-use output::{errln, outln};
+use output::errln;
+use output::stdout::{is_output_lost, print_json};
+use output::terminal::json_line;
 
 use crate::copier::progress;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::records::{CopiedZnode, ExportedLine, ExportedLines, ReadError, warn_of_hidden_kinds};
 use crate::session::Cli;
-use crate::show::json_line;
 use crate::walk::{WalkDetail, order};
 
 /// The start of every line that `export` writes.
@@ -193,11 +193,11 @@ impl Export {
     }
 
     fn write(&mut self, line: &ExportedLine) -> Result<(), CliError> {
-        let text = json_line(&line.to_json());
+        let json = line.to_json();
         if let Some(file) = &mut self.file {
-            return writeln!(file, "{text}").map_err(|error| write_failed(&error));
+            return writeln!(file, "{}", json_line(&json)).map_err(|error| write_failed(&error));
         }
-        outln!("{text}");
+        print_json(&json);
         if is_output_lost() {
             return Err("the export is incomplete".into());
         }

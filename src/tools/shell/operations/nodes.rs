@@ -2,8 +2,8 @@
 
 use client::CreateMode;
 use client::internal::{Page, decoded};
-use output::stdout::{self, print_item};
-use output::terminal::escape;
+use output::stdout::{self, print_item, print_json};
+use output::terminal::{escape, json_line};
 use output::{errln, outln};
 use proto::record::{
     Acl, Create2Response, CreateRequest, CreateResponse, CreateTtlRequest, DeleteRequest, GetAllChildrenNumberRequest,
@@ -20,8 +20,8 @@ use crate::reading::read_file;
 use crate::records::TTL_FLAGS;
 use crate::session::{Cli, data_json};
 use crate::show::{
-    SCREEN_BYTES, SCREEN_NAMES, base64, format_for_terminal, from_base64, hex_dump, json_line, one_line, parse_acl,
-    stat_json, stat_text,
+    SCREEN_BYTES, SCREEN_NAMES, base64, format_for_terminal, from_base64, hex_dump, one_line, parse_acl, stat_json,
+    stat_text,
 };
 use crate::walk::WalkDetail;
 
@@ -177,7 +177,7 @@ pub(super) async fn get(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     if cli.as_json {
         let (key, data) = data_json(response.data);
         let json = json!({ "path": typed_path, key: data, "stat": stat_json(&response.stat) });
-        outln!("{}", json_line(&json));
+        print_json(&json);
         return Ok(());
     }
 

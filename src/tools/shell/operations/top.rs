@@ -6,7 +6,7 @@ use std::mem;
 
 use client::survey::{ClientConnectionStats, clients, survey};
 use ids::Millis;
-use output::stdout::is_pipe_closed;
+use output::stdout::{is_pipe_closed, print_json};
 use output::{errln, outln, stdout};
 use proto::record::{AddWatchRequest, Request};
 use serde_json::{Value, json};
@@ -419,7 +419,7 @@ pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
 
     if cli.as_json {
         for client in &connections {
-            outln!("{}", client_json(client));
+            print_json(&client_json(client));
         }
     } else {
         outln!("{}", client_table(&connections));

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use support::client::Session;
+use support::needs;
 use support::wire::create_mode::PERSISTENT;
 
 use super::Scripts;
@@ -90,5 +91,25 @@ fn json_has_binary_data_in_base64() {
             Some(FORGED),
             "{words}"
         );
+    }
+}
+
+/// Regression: a terminal got `\x9b`, which is not JSON.
+#[test]
+#[ignore = "needs other programs"]
+fn the_json_of_recipes_is_valid_on_a_terminal() {
+    const CONTROLS: &str = "\x7f\u{85}\u{9b}";
+    needs::programs(&["script"]);
+    let scripts = with_data(CONTROLS.as_bytes());
+    for (words, field) in [
+        ("topic subscribe /t --from first --count 1", "data"),
+        ("group list /g", "data"),
+        ("lock /l --show", "owner"),
+        ("elect /l --show", "id"),
+        ("config get /c", "key"),
+    ] {
+        let screen = scripts.stdout(&format!("SHELL=/bin/sh script -qec '$RK {words} --json' /dev/null"));
+        let object: Value = serde_json::from_str(&screen).expect(&screen);
+        assert_eq!(object[field], CONTROLS, "{words}");
     }
 }

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use backup::deletions::{Cause, Deletion, SearchedTimeline, search};
 use backup::point_in_time::format_time_exact;
+use output::stdout::print_json;
 use output::{errln, outln};
 use serde_json::json;
 use shell::show::one_line;
@@ -34,7 +35,7 @@ pub(super) fn run(backups: &Path, path: &str, as_json: bool) -> Result<ExitCode,
     let mut has_found = false;
     let print = |timeline: &Path, deletion: Deletion| {
         if as_json {
-            print_json(timeline, &deletion);
+            print_as_json(timeline, &deletion);
         } else {
             if !has_found {
                 print_row(["time", "session", "cause", "nodes", "before", "path"]);
@@ -108,14 +109,14 @@ fn cause_name(cause: Cause) -> &'static str {
     }
 }
 
-fn print_json(timeline: &Path, deletion: &Deletion) {
+fn print_as_json(timeline: &Path, deletion: &Deletion) {
     let line = json!({
         "path": deletion.path, "nodes": deletion.nodes, "cause": cause_name(deletion.cause),
         "session": deletion.session.map(|session| session.to_string()), "time_ms": deletion.time_ms,
         "before_zxid": deletion.before.to_string(), "last_zxid": deletion.last.to_string(),
         "timeline": timeline.to_string_lossy(), "may_be_partial": deletion.may_be_partial,
     });
-    outln!("{line}");
+    print_json(&line);
 }
 
 fn print_text(deletion: &Deletion) {
