@@ -42,7 +42,7 @@ const SURVEYS: [&str; 2] = [
 /// The bodies of a read and of a change, a `Host` header and an `Authorization` header.
 const PAGE_REQUESTS: [&str; 4] = [
     r#"{"path":"/a","after":"b","part":"c","user":"u:p"}"#,
-    r#"{"path":"/a","user":"u:p","what":{"set":{"data":"x","version":0}}}"#,
+    r#"{"path":"/a","czxid":"0x2","user":"u:p","what":{"set":{"data":"x","version":0}}}"#,
     "[::1]:80",
     "Basic YTpi",
 ];

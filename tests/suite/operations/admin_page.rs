@@ -36,6 +36,8 @@ use crate::{start, under_test};
 const LIMIT: Duration = Duration::from_secs(120);
 /// What [`Browser::take_errors`] returns if the page's script has not failed.
 const NO_ERRORS: [&str; 0] = [];
+/// The body of the page's request to create `/a`.
+const CREATE: &str = r#"{"path":"/","czxid":"0x0","user":"","what":{"create":{"name":"a","data":"","aversion":0}}}"#;
 
 /// Prepares three members with admin ports. Their member lists include the client addresses.
 fn prepare_three() -> Ensemble {
@@ -193,7 +195,9 @@ fn create_private(session: &mut Session, path: &str, scheme: &str, id: &str) {
 
 /// Makes the page's script request a change as `user`. Returns the problem that the server reports, or null.
 fn change_as(browser: &mut Browser, user: &str, path: &str, change: &Value) -> Value {
-    let body = json!({ "path": path, "user": user, "what": change }).to_string();
+    let node = browser.value(&format!("ask('node', {{ path: {path:?}, user: {user:?} }})"));
+    let czxid = node["stat"]["czxid"].as_str().unwrap_or_default();
+    let body = json!({ "path": path, "czxid": czxid, "user": user, "what": change }).to_string();
     let headers = json!({ "content-type": "application/json", "ringkeeper-page": "1" });
     let request = json!({ "method": "POST", "headers": headers, "body": body });
     let script = format!("fetch('/page/change', {request}).then((answer) => answer.json())");
@@ -327,8 +331,7 @@ fn other_sites_learn_nothing_and_change_nothing() {
     assert!(!answer.to_lowercase().contains("access-control"), "{answer}");
 
     // The page is read-only by default.
-    let change = r#"{"path":"/a","user":"","what":{"create":{"data":""}}}"#;
-    let (status, answer) = request(page, &format!("POST /page/change HTTP/1.1\r\n{page_headers}"), change);
+    let (status, answer) = request(page, &format!("POST /page/change HTTP/1.1\r\n{page_headers}"), CREATE);
     assert_eq!(status, 403, "{answer}");
     assert!(answer.contains("ringkeeper.page.writable"), "{answer}");
 }
@@ -456,7 +459,7 @@ fn the_page_changes_nodes_where_clients_need_tls() {
         "POST /page/change HTTP/1.1\r\nHost: {page}\r\nAuthorization: digest super:secret\r\n\
          Content-Type: application/json\r\nringkeeper-page: 1"
     );
-    let (status, answer) = request(page, &head, r#"{"path":"/a","user":"","what":{"create":{"data":""}}}"#);
+    let (status, answer) = request(page, &head, CREATE);
     server.kill().expect("the child is ours to kill");
     server.wait().expect("the child is ours to wait for");
     assert_eq!(status, 200, "{answer}");

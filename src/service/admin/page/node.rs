@@ -144,9 +144,9 @@ fn preview_json(child: &ChildPreview) -> Value {
 
 fn stat_json(stat: &Stat) -> Value {
     json!({
-        "czxid": format!("{:#x}", stat.czxid),
-        "mzxid": format!("{:#x}", stat.mzxid),
-        "pzxid": format!("{:#x}", stat.pzxid),
+        "czxid": zxid_text(stat.czxid),
+        "mzxid": zxid_text(stat.mzxid),
+        "pzxid": zxid_text(stat.pzxid),
         "ctime": stat.ctime,
         "mtime": stat.mtime,
         "version": stat.version,
@@ -156,6 +156,11 @@ fn stat_json(stat: &Stat) -> Value {
         "length": stat.data_length,
         "children": stat.num_children,
     })
+}
+
+/// Formats a zxid for the page.
+pub(super) fn zxid_text(zxid: i64) -> String {
+    format!("{zxid:#x}")
 }
 
 /// Formats the `start` of data that has `stored_len` bytes: as text if it is printable UTF-8, and otherwise as hex.

@@ -5,9 +5,10 @@ use support::client::Session;
 use support::server::{Server, Settings};
 use support::wait;
 use support::wire::create_mode::PERSISTENT;
-use support::wire::{Writer, code, opcode};
+use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, code, opcode};
 
-use super::{NO_ERRORS, hold_node_requests, open, start_one, visit, wait_for_node};
+use super::{NO_ERRORS, hold_node_requests, open, start_one, text_of, visit, wait_for_node};
+use crate::command_line::assertions::assert_contains;
 
 /// Makes the page count its requests for changes in `changes`.
 const COUNT_CHANGES: &str = "{
@@ -42,6 +43,31 @@ fn data_at(session: &mut Session, path: &str, version: i32) -> String {
         let (data, stat) = session.get(path, false).ok()?;
         (stat.version == version).then(|| String::from_utf8(data.unwrap_or_default()).expect("it is text"))
     })
+}
+
+/// Clicks a button of the form, and returns the problem that the page reports. It is empty after a success.
+fn problem_of(browser: &mut Browser, button: &str) -> String {
+    browser.click(&format!("#change [name={button}]"));
+    browser.wait_for("!document.querySelector('#change fieldset').disabled");
+    text_of(browser, "#change [role=status]")
+}
+
+/// Creates a child of the displayed znode, and returns the problem that the page reports.
+fn create_child(browser: &mut Browser, name: &str) -> String {
+    browser.value(&format!(
+        "document.querySelector('#change [name=name]').value = {name:?}"
+    ));
+    problem_of(browser, "create")
+}
+
+/// Replaces a znode's ACL with one that grants `permissions` to anyone.
+fn grant_anyone(session: &mut Session, path: &str, permissions: i32) {
+    let acl_entries = 1;
+    let request = Writer::new().string(path).int(acl_entries).int(permissions);
+    let request = request.string("world").string("anyone").int(ANY_VERSION);
+    session
+        .call(opcode::SET_ACL, &request.done())
+        .expect("the ACL allows it");
 }
 
 /// Regression: Save wrote the displayed data into the znode that was loading.
@@ -132,4 +158,76 @@ fn a_repeated_click_or_key_does_not_confirm_a_deletion() {
     browser.click("#change [name=confirm]");
     wait_for_node(&mut browser, "/");
     assert_eq!(session.exists("/a", false).err(), Some(code::NO_NODE));
+}
+
+/// Regression: only the version was compared, which starts at 0 again in a new znode.
+#[test]
+#[ignore = "needs other programs"]
+fn a_znode_that_was_created_again_is_not_changed() {
+    let (_server, mut session, mut browser) = open_writable(&[("/a", "old")]);
+    visit(&mut browser, "/a");
+    session.delete("/a", ANY_VERSION).expect("it exists");
+    session.create("/a", b"new", PERSISTENT).expect("the path is free");
+
+    assert_contains(&problem_of(&mut browser, "set"), "created again");
+    assert_contains(&create_child(&mut browser, "child"), "created again");
+    browser.click("#change [name=delete]");
+    assert_contains(&problem_of(&mut browser, "confirm"), "created again");
+    assert_eq!(data_at(&mut session, "/a", 0), "new");
+}
+
+/// Regression: `open/kid` got the ACL of `open`, although the form promises that of the displayed znode.
+#[test]
+#[ignore = "needs other programs"]
+fn a_new_child_gets_no_other_acl_than_the_displayed_one() {
+    let (_server, mut session, mut browser) = open_writable(&[("/a", ""), ("/a/open", "")]);
+    visit(&mut browser, "/a");
+    assert_contains(&create_child(&mut browser, "open/kid"), "cannot contain a slash");
+    assert_eq!(session.exists("/a/open/kid", false).err(), Some(code::NO_NODE));
+
+    grant_anyone(&mut session, "/a", ALL_PERMISSIONS);
+    assert_contains(&create_child(&mut browser, "kid"), "modified in the meantime");
+    assert_eq!(session.exists("/a/kid", false).err(), Some(code::NO_NODE));
+}
+
+/// Regression: below a root with `world:anyone:cr`, the page created znodes that only the super user could change.
+#[test]
+#[ignore = "needs other programs"]
+fn a_child_that_its_creator_could_not_change_is_refused() {
+    let (_server, mut session, mut browser) = open_writable(&[("/write", ""), ("/admin", "")]);
+    let [read, write, create, admin] = [1, 2, 4, 16];
+    for (path, permission) in [("/write", write), ("/admin", admin)] {
+        grant_anyone(&mut session, path, create | read | permission);
+        visit(&mut browser, path);
+        assert_eq!(create_child(&mut browser, "child"), "");
+    }
+
+    grant_anyone(&mut session, "/", create | read);
+    visit(&mut browser, "/");
+    assert_contains(&create_child(&mut browser, "top"), "with an ACL of its own");
+    assert_eq!(session.exists("/top", false).err(), Some(code::NO_NODE));
+}
+
+/// Regression: Create discarded an unsaved edit, and Save discarded the input for a new child.
+#[test]
+#[ignore = "needs other programs"]
+fn a_change_keeps_the_forms_other_input() {
+    let (_server, mut session, mut browser) = open_writable(&[("/a", "old")]);
+    visit(&mut browser, "/a");
+    browser.value(&format!("{EDITOR}.value = 'edited'"));
+    assert_eq!(create_child(&mut browser, "first"), "");
+    browser.value("document.querySelector('#change [name=childData]').value = 'typed'");
+    assert_eq!(problem_of(&mut browser, "set"), "");
+    assert_eq!(data_at(&mut session, "/a", 1), "edited");
+
+    // An edit that is kept must not overwrite a change that was made after it began.
+    browser.value(&format!("{EDITOR}.value = 'stale'"));
+    session.set("/a", b"newer", 1).expect("the version matches");
+    assert_eq!(create_child(&mut browser, "second"), "");
+    assert_eq!(data_at(&mut session, "/a/second", 0), "typed");
+    assert_contains(&problem_of(&mut browser, "set"), "modified in the meantime");
+
+    browser.value("document.querySelector('#place').requestSubmit()");
+    browser.wait_for(&format!("{EDITOR}.value === 'newer'"));
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 }
