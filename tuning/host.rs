@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::Driver;
-pub use directory::{Directory, DirectoryProblem};
+pub use directory::{Directory, DirectoryProblem, is_in_temporary_directory};
 
 /// The minimum locked memory, in bytes, that glommio requires to create an executor.
 pub(crate) const MEMLOCK_MIN_BYTES: u64 = 512 * 1024;

@@ -157,7 +157,7 @@ fn unit(service: &Service, affinity: &str) -> String {
 }
 
 /// Returns the directories to which the server writes: its own, and that of zoo.cfg unless that is the root.
-fn writable_paths(service: &Service) -> Vec<&Path> {
+pub fn writable_paths(service: &Service) -> Vec<&Path> {
     let mut paths: Vec<&Path> = service.directories.iter().map(PathBuf::as_path).collect();
     if let Some(file) = &service.configuration
         && let Some(folder) = file.parent()

@@ -10,4 +10,4 @@ mod sandboxed;
 mod service;
 mod signals;
 mod starts;
-mod tune;
+pub(crate) mod tune;

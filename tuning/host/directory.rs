@@ -51,6 +51,13 @@ pub enum DirectoryProblem {
     NotWritable(PathBuf, Errno),
 }
 
+/// Returns whether `path` is in one of the host's temporary directories, directly or through a link. It need not exist.
+pub fn is_in_temporary_directory(path: &Path) -> bool {
+    let is_inside = |path: &Path| TEMPORARY.iter().any(|place| path.starts_with(place));
+    let existing_part = path.ancestors().find_map(|part| fs::canonicalize(part).ok());
+    is_inside(path) || existing_part.is_some_and(|real| is_inside(&real))
+}
+
 impl DirectoryProblem {
     /// Describes the problem in one line.
     pub(super) fn describe(&self, directory: &Directory) -> String {

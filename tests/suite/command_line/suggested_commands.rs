@@ -20,6 +20,7 @@ use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::ringkeeper;
 use crate::command_line::exit_code;
 use crate::command_line::refusals::describe_tree;
+use crate::deployment::tune::lasting_folder;
 
 /// How long a command may take. Only a server that starts by mistake comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -207,7 +208,7 @@ fn a_dangling_symlink_is_reported_with_its_target() {
 #[test]
 #[ignore = "needs other programs"]
 fn a_profile_quotes_paths_for_shells_and_systemd() {
-    let folder = create_folder();
+    let folder = lasting_folder();
     let home = folder.path().join(SPECIAL_NAME);
     fs::create_dir(&home).expect("the test owns the directory");
     let program = home.join("ring keeper");

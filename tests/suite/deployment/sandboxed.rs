@@ -20,6 +20,7 @@ use support::sandbox::{IoUring, Sandbox};
 use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
+use tempfile::TempDir;
 
 use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
@@ -55,6 +56,24 @@ fn ringkeeper(sandbox: Sandbox, server: &Server, words: &str) -> Finished {
         .map(|word| word.replace("CFG", "DIR/zoo.cfg").replace("DIR", &directory));
     let mut command = sandbox.inside(Command::new(binary()).args(words), server.directory());
     run(&mut command, LIMIT)
+}
+
+/// Runs `tune --write` in the sandbox. The command refuses /tmp, and the sandbox's user may be unable to enter the
+/// build directory.
+fn write_profile(sandbox: Sandbox) {
+    let folder = TempDir::with_prefix_in("ringkeeper-test-", "/run").expect("the test runs as root");
+    let zoo_cfg = folder.path().join("zoo.cfg");
+    let text = format!(
+        "dataDir={}/data\nclientPort=2181\n{SETTING}=auto\n",
+        folder.path().display()
+    );
+    fs::write(&zoo_cfg, text).expect("the test owns the directory");
+
+    let mut tune = Command::new(binary());
+    tune.args(["tune", "--write"])
+        .arg(folder.path().join("profile"))
+        .arg(zoo_cfg);
+    run(&mut sandbox.inside(&tune, folder.path()), LIMIT).expect_success("tune --write");
 }
 
 /// Returns a server that has not run, with a zoo.cfg that has this value for `ringkeeper.runtime`.
@@ -240,7 +259,7 @@ fn the_host_checks_only_advise_where_io_uring_is_blocked() {
         let checked = ringkeeper(sandbox, &server, "check-config CFG").expect_success("check-config");
         assert_contains(&checked.stderr, ADVICE);
 
-        ringkeeper(sandbox, &server, "tune --write DIR/profile CFG").expect_success("tune --write");
+        write_profile(sandbox);
         let tuned = ringkeeper(sandbox, &server, "tune -Dringkeeper.layout=single CFG");
         assert_eq!(
             tuned.status.code(),

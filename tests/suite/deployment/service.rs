@@ -24,6 +24,7 @@ use crate::command_line::assertions::{assert_exit, assert_failed, assert_lacks};
 use crate::command_line::commands::{binary, damage_log, ringkeeper};
 use crate::command_line::exit_code;
 use crate::deployment::container::Running;
+use crate::deployment::tune::{folder_with_zoo_cfg, lasting_folder};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -33,12 +34,15 @@ struct Unit {
 }
 
 impl Unit {
-    /// Runs `tune --write` for `server`, and reads the resulting unit.
+    /// Returns the unit of `tune --write` for `server`. The command refuses the server's temporary directory, so the
+    /// unit is generated for another zoo.cfg, whose path is then replaced.
     fn generate(server: &Server) -> Unit {
+        let (_folder, zoo_cfg) = folder_with_zoo_cfg();
         let profile = server.directory().join("profile");
         let words = ["tune", "--write", &profile.to_string_lossy()];
-        ringkeeper(&words, Some(&server.config_path())).expect_success("tune");
+        ringkeeper(&words, Some(&zoo_cfg)).expect_success("tune");
         let text = fs::read_to_string(profile.join("ringkeeper.service")).expect("the file was written");
+        let text = text.replace(&*zoo_cfg.to_string_lossy(), &server.config_path().to_string_lossy());
         Unit { text }
     }
 
@@ -185,7 +189,7 @@ fn a_reload_fails_if_the_file_is_invalid() {
 #[test]
 #[ignore = "needs root"]
 fn the_packaged_service_refuses_to_keep_files_in_a_temporary_directory() {
-    let folder = TempDir::with_prefix_in("ringkeeper-test-", env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let folder = lasting_folder();
     let unit = Unit::packaged(folder.path());
     let zoo_cfg = folder.path().join("zoo.cfg");
     let port = free_address().port();

@@ -3,23 +3,37 @@
 //! The findings depend on the host, so the tests accept both exit codes, 0 and 1.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use std::{env, fs};
 
 use support::command::{Finished, run};
 use tempfile::TempDir;
+use tuning::host::is_in_temporary_directory;
 
-use crate::command_line::assertions::{assert_contains, assert_refused};
+use crate::command_line::assertions::{assert_contains, assert_exit, assert_refused};
 use crate::command_line::exit_code;
 
 /// How long `tune` may take. It needs about a second.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Creates a temporary directory with a zoo.cfg. The configured data directory is inside it and does not exist yet.
-fn folder_with_zoo_cfg() -> (TempDir, PathBuf) {
-    let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+/// Creates a test directory that `tune --write` accepts. The checkout itself may be in /tmp.
+pub(crate) fn lasting_folder() -> TempDir {
+    let target = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
+    let parents = [Some(target), env::home_dir(), Some(PathBuf::from("/run/lock"))];
+    parents
+        .into_iter()
+        .flatten()
+        .filter(|parent| !is_in_temporary_directory(parent))
+        .find_map(|parent| TempDir::with_prefix_in("ringkeeper-test-", parent).ok())
+        .expect("a directory can be made outside /tmp")
+}
+
+/// Creates a test directory with a zoo.cfg. The configured data directory is inside it and does not exist yet.
+pub(super) fn folder_with_zoo_cfg() -> (TempDir, PathBuf) {
+    let folder = lasting_folder();
     let path = folder.path().join("zoo.cfg");
     let data = folder.path().join("data");
     fs::write(&path, format!("dataDir={}\nclientPort=2181\n", data.display())).expect("the test owns the directory");
@@ -125,6 +139,37 @@ fn the_unit_may_write_the_audit_log() {
     // The leading `-` tells systemd to ignore the path if it does not exist.
     let optional_logs = format!("-{}", logs.display());
     assert!(writable.split(' ').any(|path| path == optional_logs), "{writable}");
+}
+
+/// Regression: the unit made the directory writable, so the service kept its data where the host deletes it.
+#[test]
+fn no_unit_is_written_for_files_in_a_temporary_directory() {
+    let (folder, zoo_cfg) = folder_with_zoo_cfg();
+    let target = folder.path().join("profile");
+    let assert_not_written = |words: &[&str], zoo_cfg: &Path| {
+        let refused = tune(&[words, &["--write", target.to_str().unwrap()]].concat(), zoo_cfg);
+        assert_exit(&refused, exit_code::DATA_DIRECTORY, "use a lasting directory");
+        assert!(!target.exists());
+    };
+
+    for place in ["/tmp", "/var/tmp", "/dev/shm"] {
+        // A container may lack some of them.
+        let Ok(temporary) = TempDir::with_prefix_in("ringkeeper-test-", place) else {
+            continue;
+        };
+        let link = folder.path().join(temporary.path().file_name().unwrap());
+        symlink(temporary.path(), &link).unwrap();
+        for dir in [temporary.path(), link.as_path()] {
+            for key in ["dataDir", "dataLogDir", "ringkeeper.audit.file"] {
+                let setting = format!("-D{key}={}/new", dir.display());
+                assert_not_written(&["-Dzookeeper.audit.enable=true", &setting], &zoo_cfg);
+            }
+        }
+
+        let copy = temporary.path().join("zoo.cfg");
+        fs::copy(&zoo_cfg, &copy).unwrap();
+        assert_not_written(&[], &copy);
+    }
 }
 
 #[test]

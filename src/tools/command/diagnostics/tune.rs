@@ -66,6 +66,12 @@ enum WriteError {
     CurrentDirectory(io::Error),
     #[error("{0:?} contains a line break, which a systemd unit cannot represent")]
     LineBreak(String),
+    #[error(
+        "the service would keep files in {}, but the host deletes the files there; use a lasting directory, such as \
+         /var/lib/ringkeeper for the data and /etc/ringkeeper for zoo.cfg",
+        .0.display()
+    )]
+    Temporary(PathBuf),
     #[error("{} already exists; use --overwrite to replace it", .0.display())]
     Exists(PathBuf),
     #[error("{}: {source}", .path.display())]
@@ -99,6 +105,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         None => host_report(&config, &plan, unmet),
         Some(directory) => match write(directory, arguments, &config, &plan) {
             Ok(instructions) => (Exit::Success, instructions),
+            Err(error @ WriteError::Temporary(_)) => return fail(Exit::DataDirectory, error),
             Err(error) => return fail(Exit::Unexpected, error),
         },
     };
@@ -118,7 +125,8 @@ fn directories(config: &Config) -> Vec<PathBuf> {
 /// Returns the audit log, unless it is a device such as /dev/stdout.
 fn audit_file(config: &Config) -> Option<&Path> {
     let file = config.local.audit.as_ref()?.file.as_deref()?;
-    (!file.starts_with("/dev") && !file.starts_with("/proc")).then_some(file)
+    let is_device = file.starts_with("/dev") && !file.starts_with("/dev/shm");
+    (!is_device && !file.starts_with("/proc")).then_some(file)
 }
 
 /// Returns the path that the unit must make writable for a log file. This is the file's directory, because rotation
@@ -236,7 +244,17 @@ fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Servic
         accept_queue: accept_queue(local),
     };
     check_fits_unit(&service)?;
+    check_lasting(&service)?;
     Ok(service)
+}
+
+/// Fails if the unit would make a temporary directory writable. The packaged unit keeps those read-only.
+fn check_lasting(service: &Service) -> Result<(), WriteError> {
+    let mut paths = profile::writable_paths(service).into_iter();
+    match paths.find(|path| host::is_in_temporary_directory(path)) {
+        Some(path) => Err(WriteError::Temporary(path.to_owned())),
+        None => Ok(()),
+    }
 }
 
 /// Fails if a systemd unit cannot represent one of the service's paths or arguments.
