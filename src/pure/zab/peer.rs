@@ -45,7 +45,7 @@ use crate::history::History;
 use crate::leader::{Leader, LearnerHandler, Priority, StepAside};
 use crate::message::LinkId;
 use crate::origin::EnsembleId;
-use crate::outbox::Epochs;
+use crate::outbox::{Epochs, ZabEvent};
 use crate::settings::ZabLimits;
 use candidate::Candidate;
 use early_learners::EarlyLearners;
@@ -219,6 +219,12 @@ impl Peer {
         } else {
             Vec::new()
         }
+    }
+
+    /// Returns the event that explains why this member does not vote in the current election, if it does not.
+    pub fn abstention_event(&self) -> Option<ZabEvent> {
+        let abstention = self.candidate.abstention(&self.local).filter(|_| self.is_looking())?;
+        Some(self.warnings.abstention_event(abstention))
     }
 
     /// Returns the leader, which may be this member, once this member serves clients.

@@ -27,7 +27,7 @@ impl Observations {
         self.is_damaged.store(is_damaged, Ordering::Relaxed);
     }
 
-    /// Returns what this member waits for because it has no data, with the next step.
+    /// Returns what this member waits for because it has no usable data, with the next step.
     pub fn wait(&self) -> Option<String> {
         self.wait.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

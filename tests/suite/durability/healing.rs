@@ -131,6 +131,8 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
         }
         ensemble.wait_for(WAITING, |ensemble| (count_waits(ensemble) > waits_before).then_some(()));
 
+        let report = ask(ensemble.address(0), "srvr").unwrap();
+        assert!(report.contains("recover` on the intact or repaired one"), "{report}");
         let (_, readiness) = http::get(ensemble.admin_address(0), "/ready");
         assert!(readiness.contains("data is damaged"), "{readiness}");
         let (_, metrics) = http::get(ensemble.admin_address(0), "/metrics");

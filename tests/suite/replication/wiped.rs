@@ -60,6 +60,21 @@ fn empty_members_wait_for_the_absent_one_and_name_it() {
     }
 }
 
+/// Regression: only the log named `recover`.
+#[test]
+fn status_names_recover_if_only_one_member_has_data() {
+    let mut ensemble = with_two_wiped(Settings::new());
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+
+    let empty = ensemble.address(1).to_string();
+    ensemble.wait_for("the next step in a warning", |_| {
+        let status = ringkeeper(&["status", "--server", &empty], None);
+        status.stderr.contains("run `ringkeeper recover` there").then_some(())
+    });
+}
+
 #[test]
 fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     let mut ensemble = with_two_wiped(Settings::new().quorum_bootstrap());

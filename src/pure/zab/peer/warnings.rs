@@ -61,13 +61,17 @@ impl LeaderlessWarnings {
             && now >= warn_at
         {
             self.abstention_warn_at = Some(now.plus(WARN_INTERVAL_MS));
-            let event = match (self.rivals, abstention) {
-                (Some((first, second)), _) => ZabEvent::RivalSurvivors { first, second },
-                (None, Abstention::Damaged) => ZabEvent::WaitsToHeal,
-                (None, Abstention::AwaitsSurvivor) => ZabEvent::WaitsForSurvivor,
-                (None, Abstention::Empty { data_holder }) => ZabEvent::Abstains { because: data_holder },
-            };
-            out.push(Action::LogEvent(event));
+            out.push(Action::LogEvent(self.abstention_event(abstention)));
+        }
+    }
+
+    /// Returns the event that explains an abstention.
+    pub(super) fn abstention_event(&self, abstention: Abstention) -> ZabEvent {
+        match (self.rivals, abstention) {
+            (Some((first, second)), _) => ZabEvent::RivalSurvivors { first, second },
+            (None, Abstention::Damaged) => ZabEvent::WaitsToHeal,
+            (None, Abstention::AwaitsSurvivor) => ZabEvent::WaitsForSurvivor,
+            (None, Abstention::Empty { data_holder }) => ZabEvent::Abstains { because: data_holder },
         }
     }
 

@@ -244,7 +244,8 @@ fn print_warnings(servers: &[Address], responses: &[io::Result<ServerStats>]) {
 
 /// Returns why a server refuses writes, and the next step.
 fn write_refusal(server: &ServerStats) -> Option<&str> {
-    let no_leader = "it has no leader; check that a majority of the members run and reach each other";
+    let no_leader = "it has no leader; check that a majority of the members run and reach each other, and the warnings \
+                     of `status --all`";
     match server.write_refusal() {
         None if is_leaderless(server) => Some(no_leader),
         reason => reason,

@@ -33,6 +33,7 @@ use zab::election_conns::{DialAddress, DialTiming, ElectionConnAction, ElectionC
 use zab::origin::DataOrigin;
 use zab::vote::{Notification, PeerState};
 
+use super::event_log::abstention_advice;
 use crate::link::LinkError;
 use crate::link::messages::{AddressHint, FromLink, MemberPort, Reached, SocketId, ToLink};
 use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, UNIDENTIFIED_MAX};
@@ -252,10 +253,13 @@ impl ElectionPort {
         }
     }
 
-    /// Returns what this member waits for because it has no data.
+    /// Returns what this member waits for because it has no usable data.
     fn current_wait(&self, member: &Member) -> Option<Wait> {
         if let Some(addresses) = self.check.as_ref().and_then(AddressCheck::destinations) {
             return Some(Wait::Address(addresses.to_vec()));
+        }
+        if let Some(event) = member.peer().abstention_event() {
+            return abstention_advice(&event).map(Wait::Abstention);
         }
         let voters = member.peer().awaited_voters();
         (!voters.is_empty()).then_some(Wait::Voters(voters))

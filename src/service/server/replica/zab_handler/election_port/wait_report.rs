@@ -1,5 +1,5 @@
-//! Reports what a member without data waits for, in the log and in the output of `srvr`. The reports have no effect on
-//! the protocol.
+//! Reports what a member without usable data waits for, in the log and in the output of `srvr`. The reports have no
+//! effect on the protocol.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,13 +13,15 @@ const WARN_AFTER_MS: i64 = 5_000;
 /// The interval between such warnings.
 const WARN_INTERVAL_MS: i64 = 60_000;
 
-/// What a member without data waits for.
+/// What a member without usable data waits for.
 #[derive(PartialEq, Eq)]
 pub(super) enum Wait {
     /// The answers of these voters.
     Voters(Vec<Sid>),
     /// The end of its address check, for which these addresses are dialled.
     Address(Vec<DialAddress>),
+    /// A leader that is elected without its vote. Holds the reason and the next step, which the protocol logs itself.
+    Abstention(&'static str),
 }
 
 /// The current wait, and the timer of its warning.
@@ -47,6 +49,7 @@ impl WaitReport {
             self.wait = wait;
         }
         if let Some(wait) = &self.wait
+            && !matches!(wait, Wait::Abstention(_))
             && now >= self.warn_at
         {
             self.warn_at = now.plus(WARN_INTERVAL_MS);
@@ -58,6 +61,7 @@ impl WaitReport {
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Wait::Abstention(advice) => f.write_str(advice),
             Wait::Voters(voters) => {
                 let names: Vec<String> = voters.iter().map(|sid| format!("member {}", sid.to_u64())).collect();
                 write!(
