@@ -19,6 +19,7 @@ mod signals;
 mod supervisor;
 pub(crate) mod sys;
 
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
@@ -257,7 +258,7 @@ impl Job<'_> {
     /// `held` in messages.
     pub(crate) async fn command_while(
         &mut self,
-        command: &[String],
+        command: &[OsString],
         held: &Ephemerals,
         description: &str,
         mut input: CommandInput,
@@ -302,7 +303,7 @@ impl Job<'_> {
     async fn final_exit_code(
         &mut self,
         report: JobReport,
-        command: &[String],
+        command: &[OsString],
         held: &Ephemerals,
         description: &str,
         is_interrupted: bool,
@@ -330,7 +331,7 @@ impl Job<'_> {
 
     /// Runs a command that holds no resource, and waits for it to exit. Processes that it leaves running are not waited
     /// for.
-    pub(crate) async fn command(&mut self, command: &[String], input: CommandInput) -> Result<u8, CommandError> {
+    pub(crate) async fn command(&mut self, command: &[OsString], input: CommandInput) -> Result<u8, CommandError> {
         let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
         let report = self.forward_until(report, |signal| direct.forward(signal)).await;
         exit_code(report, command)
@@ -340,7 +341,7 @@ impl Job<'_> {
     /// in messages.
     pub(crate) async fn command_within(
         &mut self,
-        command: &[String],
+        command: &[OsString],
         input: CommandInput,
         description: &str,
         limit: TimeLimit,
@@ -372,7 +373,7 @@ impl Job<'_> {
     /// because it does not depend on the znode.
     pub(crate) async fn command_beside(
         &mut self,
-        command: &[String],
+        command: &[OsString],
         awaited: Option<&str>,
         registration: impl Future<Output = Result<u8, CommandError>>,
     ) -> Result<u8, CommandError> {
@@ -403,14 +404,14 @@ impl Job<'_> {
     /// Runs a job and forwards signals to it. The job is killed when `guard` returns, or when the lease of `held` ends.
     async fn supervise(
         &mut self,
-        command: &[String],
+        command: &[OsString],
         input: CommandInput,
         held: &Ephemerals,
         guard: impl AsyncFnOnce(&RunningJob),
     ) -> Result<JobReport, CommandError> {
         let client = self.client;
         let started = RunningJob::start(command, input, held.held_until());
-        let failed = |error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0]));
+        let failed = |error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0].display()));
         let (running, report) = started.map_err(explain_limit).map_err(failed)?;
 
         let extending = async {
@@ -521,7 +522,7 @@ fn shell_code(status: ExitStatus) -> i32 {
     }
 }
 
-fn exit_code(report: JobReport, command: &[String]) -> Result<u8, CommandError> {
+fn exit_code(report: JobReport, command: &[OsString]) -> Result<u8, CommandError> {
     match report {
         JobReport::Ended(exit) | JobReport::Killed(exit) => Ok(to_exit_code(exit)),
         JobReport::Interrupted(signal) => Ok(to_exit_code(SIGNALLED + signal)),
@@ -532,13 +533,13 @@ fn exit_code(report: JobReport, command: &[String]) -> Result<u8, CommandError> 
     }
 }
 
-fn not_started(command: &[String], error: &io::Error) -> CommandError {
+fn not_started(command: &[OsString], error: &io::Error) -> CommandError {
     let code = if error.kind() == io::ErrorKind::NotFound {
         NOT_FOUND
     } else {
         NOT_STARTED
     };
-    CommandError::new(code, format!("{}: {error}", command[0]))
+    CommandError::new(code, format!("{}: {error}", command[0].display()))
 }
 
 /// Converts an exit code to the range that a process can exit with.

@@ -220,3 +220,23 @@ fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
         assert!(scripts.stdout(&format!("$RK {words}")).contains("a\x1b[2Jb"), "{words}");
     }
 }
+
+/// Regression: they were refused, so a command could not be given a file whose name is not UTF-8.
+#[test]
+fn the_arguments_of_a_job_may_be_any_bytes() {
+    let scripts = Scripts::new();
+    scripts.stdout("$RK queue push /q item; $RK topic publish /t message");
+    for words in [
+        "lock /l",
+        "elect /e",
+        "semaphore /s --leases 1",
+        "barrier pass /b --members 1",
+        "queue take /q",
+        "topic subscribe /t --from first --count 1",
+        "group join /g",
+        "discover register /web --port 80",
+    ] {
+        let script = format!(r#"name=$(printf 'caf\351'); $RK {words} -- touch "$name"; rm "$name""#);
+        scripts.stdout(&script);
+    }
+}

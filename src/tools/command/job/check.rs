@@ -3,6 +3,7 @@
 //! A `supervisor` does the killing and reaping, also if this process is killed. Without /proc there is no supervisor,
 //! and only the command's process group is killed.
 
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -33,7 +34,7 @@ pub(crate) fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Op
     if processes::check_proc().is_err() {
         return run_in_group(script, limit).map(on_result);
     }
-    let words = ["sh", "-c", REDIRECTION, script].map(str::to_owned);
+    let words = ["sh", "-c", REDIRECTION, script].map(OsString::from);
     let deadline = now().plus(duration::to_millis(limit));
     let (mut command, socket) = supervisor_command(&words, deadline)?;
     socket.set_read_timeout(Some(limit + KILL_TIME_MAX))?;

@@ -1,5 +1,6 @@
 //! Runs a command that holds no resource as a plain child process, which needs neither a supervisor nor /proc.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -24,7 +25,7 @@ pub(crate) struct DirectChild {
 impl DirectChild {
     /// Starts the command `words`. The report arrives when that process has exited.
     pub(crate) fn start(
-        words: &[String],
+        words: &[OsString],
         input: CommandInput,
     ) -> io::Result<(DirectChild, oneshot::Receiver<JobReport>)> {
         let has_group = File::open("/dev/tty").is_err();

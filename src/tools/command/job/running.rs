@@ -29,7 +29,7 @@ pub(crate) struct RunningJob {
 impl RunningJob {
     /// Starts `command` under a supervisor. The report arrives when the job has ended.
     pub(crate) fn start(
-        command: &[String],
+        command: &[OsString],
         input: CommandInput,
         deadline: Millis,
     ) -> io::Result<(RunningJob, oneshot::Receiver<JobReport>)> {
@@ -48,7 +48,7 @@ impl RunningJob {
 }
 
 /// Returns the command that runs `command` under a supervisor, and the socket for its orders and its report.
-pub(crate) fn supervisor_command(command: &[String], deadline: Millis) -> io::Result<(Command, UnixStream)> {
+pub(crate) fn supervisor_command(command: &[OsString], deadline: Millis) -> io::Result<(Command, UnixStream)> {
     let (socket, supervisor_socket) = UnixStream::pair()?;
     SupervisorOrder::Deadline(deadline).send(&socket);
     // This path still works after an upgrade has replaced the binary.

@@ -1,5 +1,6 @@
 //! `barrier`: makes processes wait for one another.
 
+use std::ffi::OsString;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -62,7 +63,7 @@ enum Action {
         timeout: Option<Duration>,
         /// Command to run, with its arguments.
         #[arg(required = true, last = true, value_name = "COMMAND")]
-        command: Vec<String>,
+        command: Vec<OsString>,
     },
 }
 
@@ -105,7 +106,7 @@ async fn wait(job: &mut Job<'_>, path: &str) -> Result<u8, CommandError> {
 }
 
 /// Enters a double barrier, runs the command, and waits until all participants have left.
-async fn pass(job: &mut Job<'_>, path: &str, members: u32, command: &[String]) -> Result<u8, CommandError> {
+async fn pass(job: &mut Job<'_>, path: &str, members: u32, command: &[OsString]) -> Result<u8, CommandError> {
     let barrier = DoubleBarrier::new(job.client, path, members, &owner());
     let deadline = job.deadline();
     let timeout_message = || format!("timed out: not all participants have arrived at {path}");

@@ -1,5 +1,6 @@
 //! `elect`: runs a command while this process is the elected leader.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -59,7 +60,7 @@ pub(crate) struct Arguments {
     client: RecipeArguments,
     /// Command to run, with its arguments.
     #[arg(required_unless_present = "show", last = true, value_name = "COMMAND")]
-    command: Vec<String>,
+    command: Vec<OsString>,
 }
 
 /// Runs `ringkeeper elect`, and returns its exit code.

@@ -1,5 +1,6 @@
 //! `group`: group membership.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -62,7 +63,7 @@ enum Action {
         kazoo: bool,
         /// Command to run while a member, with its arguments.
         #[arg(last = true, value_name = "COMMAND")]
-        command: Vec<String>,
+        command: Vec<OsString>,
     },
     /// List the members' names and data. A group that does not exist is empty, and causes a warning.
     List(Listing),
@@ -158,7 +159,7 @@ async fn join(
     group: &str,
     member: &Member,
     layout: Layout,
-    command: &[String],
+    command: &[OsString],
 ) -> Result<u8, CommandError> {
     if layout == Layout::Curator {
         node_name(&member.name).map_err(|problem| format!("invalid member name {:?}: {problem}", member.name))?;

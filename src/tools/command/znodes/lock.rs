@@ -1,5 +1,6 @@
 //! `lock`: runs a command while holding a distributed lock.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ pub(crate) struct Arguments {
     client: RecipeArguments,
     /// Command to run, with its arguments.
     #[arg(required_unless_present = "show", last = true, value_name = "COMMAND")]
-    command: Vec<String>,
+    command: Vec<OsString>,
 }
 
 impl Arguments {

@@ -2,6 +2,7 @@
 
 mod file;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -85,7 +86,7 @@ enum Action {
         each: bool,
         /// Command to run, with its arguments.
         #[arg(required = true, last = true, value_name = "COMMAND")]
-        command: Vec<String>,
+        command: Vec<OsString>,
     },
     /// List the items in delivery order, with their priority, sequence number and state (waits or taken).
     List {
@@ -166,7 +167,7 @@ async fn pop(job: &mut Job<'_>, path: &str) -> Result<u8, CommandError> {
 }
 
 /// Runs `command` for the next item, or with `repeats` for one item after another until it fails.
-async fn take(job: &mut Job<'_>, path: &str, command: &[String], repeats: bool) -> Result<u8, CommandError> {
+async fn take(job: &mut Job<'_>, path: &str, command: &[OsString], repeats: bool) -> Result<u8, CommandError> {
     let mut queue = Queue::new(job.client, path, &owner());
     loop {
         let item = next(job, &mut queue, path).await?;

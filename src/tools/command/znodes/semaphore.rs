@@ -1,5 +1,6 @@
 //! `semaphore`: runs a command while holding one of a limited number of leases.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ pub(crate) struct Arguments {
     client: RecipeArguments,
     /// Command to run, with its arguments.
     #[arg(required = true, last = true, value_name = "COMMAND")]
-    command: Vec<String>,
+    command: Vec<OsString>,
 }
 
 /// Runs `ringkeeper semaphore`, and returns its exit code.

@@ -1,5 +1,6 @@
 //! `topic`: publish and subscribe.
 
+use std::ffi::OsString;
 use std::ops::Range;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -91,7 +92,7 @@ struct Subscribe {
     /// Command to run for each message, with the message on its standard input and the offset in RINGKEEPER_OFFSET. If
     /// the command fails, the subscriber exits without advancing its offset.
     #[arg(last = true, value_name = "COMMAND")]
-    command: Vec<String>,
+    command: Vec<OsString>,
 }
 
 #[derive(Debug, Args)]
@@ -232,7 +233,7 @@ fn start_offset(
 /// Runs `command` with a message on its standard input, while the subscription is held if there is one.
 async fn run_command(
     job: &mut Job<'_>,
-    command: &[String],
+    command: &[OsString],
     message: Message,
     subscription: Option<&Subscription>,
 ) -> Result<u8, CommandError> {

@@ -4,6 +4,7 @@
 //! process ends in between, the next run of `config render` finds the rendered file up to date. Without the marker,
 //! that run would not know that the command is still needed.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,7 +25,7 @@ const AT_ONCE: Millis = Millis::new(0);
 
 /// The command, and when it has to run.
 pub(crate) struct Reload<'a> {
-    command: &'a [String],
+    command: &'a [OsString],
     marker: PathBuf,
     first_delay: Duration,
     timeout: Option<Duration>,
@@ -37,7 +38,7 @@ pub(crate) struct Reload<'a> {
 impl<'a> Reload<'a> {
     /// Creates the reload for `file`. It is due if an earlier run did not complete it. `command` may be empty.
     pub(crate) fn new(
-        command: &'a [String],
+        command: &'a [OsString],
         file: &Path,
         first_delay: Duration,
         timeout: Option<Duration>,
@@ -118,7 +119,7 @@ impl<'a> Reload<'a> {
         }
         self.due = None;
 
-        let name = format!("{:?}", self.command[0]);
+        let name = format!("{:?}", self.command[0].to_string_lossy());
         let limit = TimeLimit {
             option: "--reload-timeout",
             duration: self.timeout,

@@ -4,6 +4,7 @@
 //! check, installs the result, and runs the command. A failure before the installation leaves the file unchanged.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -72,7 +73,7 @@ pub(super) struct Render {
     /// Command to run after the file has changed, with its arguments. If it fails, it is repeated: after a delay with
     /// --watch, and otherwise by the next run.
     #[arg(last = true, value_name = "COMMAND", requires = "to")]
-    command: Vec<String>,
+    command: Vec<OsString>,
 }
 
 /// Why the value of `--check-timeout` or `--reload-timeout` is invalid.

@@ -1,5 +1,6 @@
 //! `discover register`: keeps an instance registered while it is healthy.
 
+use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -65,7 +66,7 @@ pub(super) struct Register {
     every: Duration,
     /// Command that runs the service, with its arguments.
     #[arg(last = true, value_name = "COMMAND")]
-    command: Vec<String>,
+    command: Vec<OsString>,
 }
 
 /// Why the value of `--every` is invalid.
