@@ -4,7 +4,7 @@
 //! FOLLOWERINFO, OBSERVERINFO   sid i64, protocol version i32, config version i64, [trailer]
 //! LEADERINFO                   protocol version i32, [trailer]
 //! trailer (Ringkeeper only)    "RNGK", capabilities u32, and ensemble id i64 if flag 2 is set
-//! ACKEPOCH                     current epoch i32, or -1
+//! ACKEPOCH                     current epoch i32, or -1;  between Ringkeeper members then (zxid i64, fingerprint i64)..
 //! PING response                any number of (session i64, timeout i32 ms)
 //! REVALIDATE                   session i64, timeout i32 ms;  response: session i64, valid u8
 //! REQUEST                      session i64, cxid i32, opcode i32, the client's record
@@ -198,6 +198,22 @@ impl LeaderInfo {
 /// If the data is truncated.
 pub fn decode_epoch(data: &[u8]) -> Result<i32, DecodeError> {
     Reader::new(data).i32()
+}
+
+/// Decodes what follows the epoch in ACKEPOCH: the zxid and fingerprint of the first transaction of some epochs.
+///
+/// # Errors
+/// If the data is truncated.
+pub fn decode_epoch_starts(data: &[u8]) -> Result<Vec<(i64, i64)>, DecodeError> {
+    let mut reader = Reader::new(data);
+    let _current_epoch = reader.i32()?;
+    let mut starts = Vec::new();
+    while !reader.rest().is_empty() {
+        let zxid = reader.i64()?;
+        let fingerprint = reader.i64()?;
+        starts.push((zxid, fingerprint));
+    }
+    Ok(starts)
 }
 
 /// Decodes a learner's DIGEST: the difference from the leader's digest, and the zxid since which it exists.

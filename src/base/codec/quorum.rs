@@ -16,13 +16,14 @@ mod outgoing;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ids::{SessionId, Sid, Xid, Zxid};
+use ids::{Epoch, SessionId, Sid, Xid, Zxid};
 use proto::error::DecodeError;
 use proto::quorum::payload::{Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION};
 use proto::quorum::{Decoder, Limits, RawPacket, encode_head, encode_tail, kind};
 use proto::record::ControlEnvelope;
 use tree::acl::Identity;
 use tree::digest::DigestCheck;
+use tree::epoch_start::EpochStart;
 use tree::password::PasswordKind;
 use zab::leader::Priority;
 use zab::message::{Hello, Packet};
@@ -72,6 +73,16 @@ pub enum PeerPacket {
         hello: Hello,
         /// The kind of password that the learner's settings allow.
         passwords: PasswordKind,
+    },
+    /// An ACKEPOCH that also identifies the learner's history. Sent only to a Ringkeeper leader. Version 0.5.0 and earlier
+    /// read it as [`Packet::AckEpoch`].
+    AckEpoch {
+        /// The learner's last logged zxid.
+        last: Zxid,
+        /// The last epoch whose history the learner adopted, if the promise may be counted.
+        current_epoch: Option<Epoch>,
+        /// The first transactions of its last epochs. A packet without any is received as [`Packet::AckEpoch`].
+        starts: Vec<EpochStart>,
     },
     /// A learner's reply to PING.
     Pong {

@@ -2,6 +2,8 @@
 //!
 //! A client that has seen a zxid in such a gap has seen a write that is lost, for example by a recovery, a restore or a
 //! repair. Each server derives the gaps from the transactions that it applies, so no command has to record its loss.
+//! The gaps also show a member whether a leader's snapshot lacks its writes. For that, each has the [`EpochStart`] that
+//! ends it.
 //!
 //! A snapshot stores the gaps as an ACL list that no node uses. ZooKeeper and earlier versions of Ringkeeper discard
 //! such a list when they load the snapshot, and clients cannot see it.
@@ -15,14 +17,17 @@ use alloc::vec::Vec;
 use ids::{Epoch, Zxid};
 
 use crate::acl::{Acl, AclList};
+use crate::epoch_start::EpochStart;
 
 /// The key of the gaps in a snapshot's ACL table. The keys of real lists count up from -1.
 pub(crate) const ACL_KEY: i64 = i64::MIN;
-const ACL_SCHEME: &str = "zxid-gap";
+const GAP_SCHEME: &str = "zxid-gap";
+/// The start of an epoch has an entry of its own, because version 0.5.0 ignores a gap with a third field.
+const START_SCHEME: &str = "epoch-start";
 
 /// The maximum number of gaps that are kept. A gap is needed until the sessions from before it have been resumed or
-/// have expired. This limit drops a gap too early only if this many epochs with writes begin within one session
-/// timeout.
+/// have expired, and until every member has rejoined. This limit drops a gap too early only if this many epochs with
+/// writes begin in that time.
 const GAPS_MAX: usize = 128;
 
 /// The number of skipped epochs from which a gap is attributed to a recovery or a restore. Both skip more epochs than
@@ -40,14 +45,30 @@ pub(crate) struct Gaps {
 struct Gap {
     last: Zxid,
     next: Zxid,
+    /// The fingerprint of the transaction `next`, if it is known.
+    fingerprint: Option<u64>,
 }
 
 impl Gaps {
     /// Reads the gaps from a snapshot's list. Malformed entries are ignored.
     pub(crate) fn from_acl(list: &AclList) -> Gaps {
         let mut gaps = Gaps::default();
-        for gap in list.iter().filter_map(Gap::from_acl) {
-            gaps.push(gap);
+        for entry in list.iter() {
+            match (&*entry.scheme, decode_pair(entry)) {
+                (GAP_SCHEME, Some((last, next))) => gaps.push(Gap {
+                    last: Zxid::from_u64(last),
+                    next: Zxid::from_u64(next),
+                    fingerprint: None,
+                }),
+                (START_SCHEME, Some((zxid, fingerprint))) => {
+                    if let Some(gap) = gaps.recent.back_mut()
+                        && gap.next.to_u64() == zxid
+                    {
+                        gap.fingerprint = Some(fingerprint);
+                    }
+                }
+                _ => {}
+            }
         }
         gaps
     }
@@ -57,7 +78,13 @@ impl Gaps {
         if self.recent.is_empty() {
             return None;
         }
-        let entries: Vec<Acl> = self.recent.iter().map(|gap| gap.to_acl()).collect();
+        let mut entries = Vec::new();
+        for gap in &self.recent {
+            entries.push(encode_pair(GAP_SCHEME, gap.last.to_u64(), gap.next.to_u64()));
+            if let Some(fingerprint) = gap.fingerprint {
+                entries.push(encode_pair(START_SCHEME, gap.next.to_u64(), fingerprint));
+            }
+        }
         Some(entries.into())
     }
 
@@ -73,6 +100,7 @@ impl Gaps {
         let before_current = Gap {
             last,
             next: Zxid::new(current, 0),
+            fingerprint: None,
         };
         self.recent.iter().any(|gap| gap.contains(seen)) || before_current.contains(seen)
     }
@@ -83,32 +111,28 @@ impl Gaps {
         self.recent.iter().any(ends_its_epoch)
     }
 
+    /// Returns the known first transactions of the epochs, oldest first.
+    pub(crate) fn epoch_starts(&self) -> impl Iterator<Item = EpochStart> {
+        self.recent.iter().filter_map(|gap| {
+            Some(EpochStart {
+                zxid: gap.next,
+                fingerprint: gap.fingerprint?,
+            })
+        })
+    }
+
     /// Records that the transaction `next` follows `last`.
-    pub(crate) fn record(&mut self, last: Zxid, next: Zxid) {
-        self.push(Gap { last, next });
+    #[cold]
+    pub(crate) fn record(&mut self, last: Zxid, next: EpochStart) {
+        self.push(Gap {
+            last,
+            next: next.zxid,
+            fingerprint: Some(next.fingerprint),
+        });
     }
 }
 
 impl Gap {
-    /// Encodes the gap as an entry that grants nothing, with both zxids in hex as its id.
-    fn to_acl(self) -> Acl {
-        let id = format!("{:x}-{:x}", self.last.to_u64(), self.next.to_u64());
-        let no_perms = 0;
-        Acl::new(no_perms, ACL_SCHEME, &id)
-    }
-
-    fn from_acl(entry: &Acl) -> Option<Gap> {
-        if &*entry.scheme != ACL_SCHEME {
-            return None;
-        }
-        let (last, next) = entry.id.split_once('-')?;
-        let parse = |digits| u64::from_str_radix(digits, 16).ok().map(Zxid::from_u64);
-        Some(Gap {
-            last: parse(last)?,
-            next: parse(next)?,
-        })
-    }
-
     /// Returns whether a client that has seen the zxid `seen` has seen a state that was lost in this gap.
     ///
     /// A zxid with counter 0 is not a transaction. A ZooKeeper leader reports such a zxid until its first write, so the
@@ -129,6 +153,18 @@ impl Gap {
         let is_after_recovery = skipped_epochs >= SKIPPED_EPOCHS_MIN;
         is_after_recovery && seen.epoch() < self.next.epoch()
     }
+}
+
+/// Returns an entry that grants nothing, with both numbers in hex as its id.
+fn encode_pair(scheme: &str, first: u64, second: u64) -> Acl {
+    let no_perms = 0;
+    Acl::new(no_perms, scheme, &format!("{first:x}-{second:x}"))
+}
+
+fn decode_pair(entry: &Acl) -> Option<(u64, u64)> {
+    let (first, second) = entry.id.split_once('-')?;
+    let parse = |digits| u64::from_str_radix(digits, 16).ok();
+    Some((parse(first)?, parse(second)?))
 }
 
 #[cfg(test)]
@@ -214,8 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn gaps_are_bounded_and_dropped_once_no_session_needs_them() {
-        // There is a gap between each two epochs, which makes one gap too many.
+    fn gaps_are_bounded_and_outlast_the_sessions() {
+        // There is a gap before each epoch, which makes two gaps too many.
         let mut tree = tree_with(1..=GAPS_MAX as u32 + 2);
         assert!(
             !tree.has_lost(zxid(1, 3), Epoch::default()),
@@ -225,19 +261,32 @@ mod tests {
 
         apply(&mut tree, zxid(200, 1), TxnOp::CloseSession { paths: None });
         apply(&mut tree, zxid(201, 1), TxnOp::Error(0));
-        assert!(tree.gaps().to_acl().is_none());
+        assert!(tree.has_lost(zxid(200, 2), Epoch::default()));
+        assert!(tree.has_lost(zxid(100, 3), Epoch::default()));
+        assert_eq!(tree.epoch_starts().count(), GAPS_MAX);
+    }
+
+    #[test]
+    fn a_snapshot_has_the_start_of_each_epoch() {
+        let mut tree = tree_with([1, 3]);
+        let starts: Vec<EpochStart> = through_snapshot(&mut tree).epoch_starts().collect();
+
+        assert!(starts.iter().map(|start| start.zxid).eq([zxid(1, 1), zxid(3, 1)]));
+        assert!(tree.epoch_starts().eq(starts));
     }
 
     #[test]
     fn malformed_entries_are_ignored() {
         let ids = ["", "-", "1", "1-", "x-2", "1-2-3", "1-10000000000000000", "9-1", "4-6"];
-        let mut entries = Vec::from(ids.map(|id| Acl::new(0, ACL_SCHEME, id)));
+        let mut entries = Vec::from(ids.map(|id| Acl::new(0, GAP_SCHEME, id)));
         entries.push(Acl::new(0, "other", "1-9"));
+        entries.push(Acl::new(0, START_SCHEME, "7-1"));
 
         let gaps = Gaps::from_acl(&entries.into());
 
         let is_lost = |counter: &u32| gaps.recent.iter().any(|gap| gap.contains(zxid(0, *counter)));
         let lost: Vec<u32> = (0..10).filter(is_lost).collect();
         assert_eq!(lost, [5], "only the entry 4-6 is a gap that contains anything");
+        assert_eq!(gaps.epoch_starts().count(), 0, "no gap ends at 7");
     }
 }

@@ -5,8 +5,8 @@
 use ids::{Epoch, Zxid};
 
 use crate::digest::DigestCheck;
+use crate::epoch_start::EpochStart;
 use crate::gaps::Gaps;
-use crate::session_table::SessionTable;
 use crate::txn::Txn;
 
 /// Which transactions a tree has applied, and whether its digest matched theirs.
@@ -54,9 +54,9 @@ impl History {
 
     /// Moves on to the transaction `next`, which is about to be applied. The first one of an epoch leaves a gap.
     #[inline]
-    pub(crate) fn advance(&mut self, next: &Txn, sessions: &SessionTable) {
+    pub(crate) fn advance(&mut self, next: &Txn) {
         if next.zxid.epoch() > self.last_zxid.epoch() {
-            self.record_gap(next.zxid, sessions);
+            self.gaps.record(self.last_zxid, EpochStart::of(next));
         }
         if next.zxid > self.last_zxid {
             self.last_zxid = next.zxid;
@@ -79,15 +79,5 @@ impl History {
     pub(crate) fn has_applied(&self, zxid: Zxid) -> bool {
         let is_in_last_epoch = zxid.epoch() == self.last_zxid.epoch() && zxid <= self.last_zxid;
         is_in_last_epoch || self.gaps.confirm(zxid)
-    }
-
-    #[cold]
-    fn record_gap(&mut self, next: Zxid, sessions: &SessionTable) {
-        if sessions.is_empty() {
-            // Only the client of an open session can have seen a lost zxid. No session is open, so no gap is needed.
-            self.gaps = Gaps::default();
-        } else {
-            self.gaps.record(self.last_zxid, next);
-        }
     }
 }

@@ -97,6 +97,7 @@ pub mod compaction;
 mod descendants;
 pub mod digest;
 pub mod effects;
+pub mod epoch_start;
 mod gaps;
 mod history;
 mod memory;

@@ -100,11 +100,6 @@ impl SessionTable {
         self.by_id.contains_key(&session.to_i64())
     }
 
-    /// Returns whether no session is open.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
-    }
-
     /// Returns all sessions and their timeouts in milliseconds, ordered by id.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (SessionId, i32)> {
         self.by_id

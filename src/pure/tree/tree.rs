@@ -18,6 +18,7 @@ pub use crate::built_in::CONFIG;
 use crate::code::Code;
 use crate::digest::DigestCheck;
 use crate::effects::Effects;
+use crate::epoch_start::EpochStart;
 use crate::gaps::Gaps;
 use crate::history::History;
 use crate::node_hashes::{NodeHasher, NodeHashes};
@@ -78,7 +79,7 @@ impl Tree {
         hashes: Option<NodeHashes>,
         effects: &mut Effects,
     ) -> OpResult<'t> {
-        self.history.advance(txn, &self.sessions);
+        self.history.advance(txn);
         let result = self.applier(TxnHeader::of(txn), effects).apply(txn, hashes);
 
         if let Some(expected) = txn.digest
@@ -135,6 +136,12 @@ impl Tree {
     /// this nor [`has_lost`](Tree::has_lost) may be known.
     pub fn has_applied(&self, zxid: Zxid) -> bool {
         self.history.has_applied(zxid)
+    }
+
+    /// Returns the first transactions of the last epochs, oldest first. A snapshot from ZooKeeper, or from version 0.5.0
+    /// or earlier, lacks those of the epochs that it covers.
+    pub fn epoch_starts(&self) -> impl Iterator<Item = EpochStart> {
+        self.history.gaps().epoch_starts()
     }
 
     /// Returns the tree digest, or 0 if digests are disabled.

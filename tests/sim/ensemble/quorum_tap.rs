@@ -226,7 +226,7 @@ impl QuorumTap {
     fn on_ack_epoch(&mut self, packet: &RawPacket) -> CheckEvent {
         let epoch = self.epoch.expect("the leader has announced its epoch");
         self.has_abstained = packet.zxid == 0 && epoch > self.accepted;
-        let is_new = packet.data.as_ref().is_some_and(|current| **current != NO_EPOCH);
+        let is_new = packet.data.as_ref().is_some_and(|data| !data.starts_with(&NO_EPOCH));
         CheckEvent::Promised(Promise {
             epoch,
             leader: self.leader,

@@ -11,10 +11,11 @@ use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Crash;
 use sim::network::NodeId;
-use sim::schedule::{MILLI, SECOND};
+use sim::schedule::{MILLI, Micros, SECOND};
 
 const WRITES: usize = 50;
 const LOST_HISTORIES_MAX: i64 = 8;
+const UNTIL_SESSIONS_EXPIRE: Micros = 3 * INIT_LIMIT;
 
 fn start(seed: Seed) -> SimEnsemble {
     let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["snapCount=100"]));
@@ -84,12 +85,6 @@ fn kept_segments(ensemble: &SimEnsemble, node: NodeId, prefix: &str) -> Vec<Path
     let mut segments = ensemble.files(node, "segment.");
     segments.retain(|path| path.to_string_lossy().contains(&format!("/{prefix}")));
     segments
-}
-
-fn kept_states(ensemble: &SimEnsemble, node: NodeId, prefix: &str) -> usize {
-    let mut dirs = kept_segments(ensemble, node, prefix);
-    dirs.dedup_by_key(|path| path.parent().map(PathBuf::from));
-    dirs.len()
 }
 
 /// Regression: the member truncated the last copy of the writes.
@@ -207,39 +202,123 @@ fn a_deposed_leader_raises_no_alarm_for_proposals_that_were_never_committed() {
     });
 }
 
-/// Lets `node` miss the start of an epoch, and rejoin without an alarm when it needs a snapshot.
-fn rejoin_by_snapshot(ensemble: &mut SimEnsemble, node: NodeId) {
+/// Lets `node` miss the start of an epoch and rejoin by a snapshot. Returns the value of its alarm.
+fn rejoin_by_snapshot(ensemble: &mut SimEnsemble, node: NodeId) -> i64 {
     let before = ensemble.status()[node].snapshots_adopted;
     ensemble.kill(&ensemble.all());
     ensemble.restart(&ensemble.all_but(&[node]));
     write_until_purged(ensemble, ensemble.wait_for_agreement());
-    assert_eq!(rejoin(ensemble, node), 0);
+    let alarm = rejoin(ensemble, node);
     assert_eq!(ensemble.status()[node].snapshots_adopted, before + 1);
+    alarm
 }
 
 #[test]
 fn a_member_that_has_only_missed_an_epoch_keeps_nothing() {
+    for idle in [SECOND, UNTIL_SESSIONS_EXPIRE] {
+        for_seeds(2, |seed| {
+            let mut ensemble = start(seed);
+            ensemble.run_for(idle);
+            assert_eq!(rejoin_by_snapshot(&mut ensemble, 0), 0);
+            assert!(!ensemble.files(0, "").iter().any(|path| sim::files::is_set_aside(path)));
+        });
+    }
+}
+
+fn create_children(ensemble: &SimEnsemble, node: NodeId, prefix: &str, count: usize) {
+    let mut session = ensemble.session(node);
+    for number in 0..count {
+        let created = session.create(&format!("/app/{prefix}-{number}"), b"", PERSISTENT);
+        created.expect("a quorum serves");
+    }
+    ensemble.run_for(SECOND);
+}
+
+/// Regression: without a session, the leader's tree did not record where the epoch had ended. The member kept its state
+/// only in doubt, and removed it at its next catch-up.
+#[test]
+fn writes_that_are_lost_while_no_session_is_open_raise_the_alarm() {
     for_seeds(2, |seed| {
         let mut ensemble = start(seed);
-        ensemble.run_for(SECOND);
-        rejoin_by_snapshot(&mut ensemble, 0);
-        assert!(!ensemble.files(0, "").iter().any(|path| sim::files::is_set_aside(path)));
+        ensemble.run_for(UNTIL_SESSIONS_EXPIRE);
+        let [intact, behind, replaced] = ensemble.roles();
+        let copy = ensemble.disk(replaced, MemDisk::crash);
+        ensemble.allow_data_loss();
+        ensemble.kill(&[behind]);
+        create_children(&ensemble, intact, "lost", WRITES);
+        ensemble.kill(&[intact, replaced]);
+        ensemble.replace_files(replaced, copy);
+
+        ensemble.restart(&[behind, replaced]);
+        // With as many children, the parent's version does not show the loss.
+        create_children(&ensemble, behind, "later", WRITES);
+        write_until_purged(&ensemble, ensemble.wait_for_agreement());
+        assert_eq!(rejoin(&mut ensemble, intact), 1);
+
+        ensemble.run_for(UNTIL_SESSIONS_EXPIRE);
+        assert_eq!(rejoin_by_snapshot(&mut ensemble, intact), 1);
+        assert_kept(&ensemble, intact, "/app/lost-49", "lost-");
     });
 }
 
-/// Without sessions, the leader's tree does not record where an epoch has ended.
+/// Lets members 0 and 1 create `WRITES` znodes in a new epoch. Member 1 then gets an older copy, and creates
+/// `second_count` others with member 2, in the same epoch. Member 0 stays down.
+fn use_epoch_twice(seed: Seed, second_count: usize) -> SimEnsemble {
+    let mut ensemble = start(seed.with_log());
+    ensemble.run_for(SECOND);
+    ensemble.kill(&ensemble.all());
+    let copy = ensemble.disk(1, MemDisk::crash);
+    ensemble.allow_data_loss();
+
+    ensemble.restart(&[0, 1]);
+    create_children(&ensemble, 0, "first", WRITES);
+    ensemble.kill(&[0, 1]);
+    ensemble.replace_files(1, copy);
+
+    ensemble.restart(&[1, 2]);
+    create_children(&ensemble, 1, "second", second_count);
+    ensemble
+}
+
+/// Asserts that `node` serves exactly `count` children, whose names all start with `prefix`.
+#[track_caller]
+fn assert_children(ensemble: &SimEnsemble, node: NodeId, prefix: &str, count: usize) {
+    let children = ensemble.session(node).children("/app", NO_WATCH).expect("it exists");
+    assert_eq!(children.len(), count, "{children:?}");
+    assert!(children.iter().all(|name| name.starts_with(prefix)), "{children:?}");
+}
+
+/// Regression: the learners applied a DIFF on top of their other history, served the mixture, and outvoted the leader.
 #[test]
-fn only_the_last_state_is_kept_in_doubt() {
-    for_seeds(2, |seed| {
-        let mut ensemble = start(seed);
-        for round in 0..2 {
-            let path = format!("/app/round{round}");
-            ensemble.create(0, &path, b"");
-            // All sessions expire.
-            ensemble.run_for(3 * INIT_LIMIT);
-            rejoin_by_snapshot(&mut ensemble, 0);
-            assert_kept(&ensemble, 0, &path, "superseded-");
-            assert_eq!(kept_states(&ensemble, 0, "superseded-"), 1);
+fn a_learner_does_not_continue_another_history_with_the_same_zxids() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = use_epoch_twice(seed, 10);
+        ensemble.kill(&[1, 2]);
+        ensemble.spawn(&[0]);
+
+        for learner in [1, 2] {
+            assert_eq!(rejoin(&mut ensemble, learner), 1);
+            assert_children(&ensemble, learner, "first", WRITES);
+            assert_kept(&ensemble, learner, "/app/second-9", "lost-");
         }
+        ensemble.assert_logged(0, "other transactions with the same zxids");
+        assert_children(&ensemble, 0, "first", WRITES);
+        assert_eq!(ensemble.metric(0, "zk_lost_histories"), 0);
     });
+}
+
+/// Regression: the member served its own history, and then set it aside as damaged, without an alarm.
+#[test]
+fn a_member_keeps_its_writes_if_its_leader_has_others_with_the_same_zxids() {
+    for second_count in [WRITES, 2 * WRITES] {
+        for_seeds(SEEDS, |seed| {
+            let mut ensemble = use_epoch_twice(seed, second_count);
+            ensemble.restart(&[0]);
+            assert_children(&ensemble, 0, "second", second_count);
+
+            ensemble.run_for(SECOND);
+            assert_eq!(ensemble.metric(0, "zk_lost_histories"), 1);
+            assert_kept(&ensemble, 0, "/app/first-49", "lost-");
+        });
+    }
 }

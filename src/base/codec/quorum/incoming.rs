@@ -8,6 +8,7 @@ use proto::quorum::kind;
 use proto::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, RequestData};
 use tree::acl::Identity;
 use tree::digest::DigestCheck;
+use tree::epoch_start::EpochStart;
 use tree::password::PasswordKind;
 use zab::leader::Priority;
 use zab::message::{Hello, Packet};
@@ -105,7 +106,7 @@ pub(super) fn from_learner(
             let hello = hello(kind, &parts)?;
             PeerPacket::Zab(Packet::Hello(hello))
         }
-        kind::ACK_EPOCH => PeerPacket::Zab(ack_epoch(&parts)?),
+        kind::ACK_EPOCH => ack_epoch(&parts)?,
         kind::PROGRESS => PeerPacket::Progress,
         kind::PRIORITY => {
             let priority = parts.read(|data| jute::Reader::new(data).i32())?;
@@ -207,12 +208,23 @@ fn zab_from_leader(kind: i32, parts: PacketParts) -> Result<Packet, PacketError>
     Ok(packet)
 }
 
-fn ack_epoch(parts: &PacketParts) -> Result<Packet, PacketError> {
+fn ack_epoch(parts: &PacketParts) -> Result<PeerPacket, PacketError> {
+    let last = parts.zxid;
     let epoch = parts.read(|data| payload::decode_epoch(data))?;
     let current_epoch = (epoch != NO_EPOCH).then_some(Epoch::new(epoch.cast_unsigned()));
-    Ok(Packet::AckEpoch {
-        last: parts.zxid,
+    let starts = parts.read(|data| payload::decode_epoch_starts(data))?;
+    if starts.is_empty() {
+        return Ok(PeerPacket::Zab(Packet::AckEpoch { last, current_epoch }));
+    }
+
+    let to_start = |(zxid, fingerprint): (i64, i64)| EpochStart {
+        zxid: Zxid::from_wire(zxid),
+        fingerprint: fingerprint.cast_unsigned(),
+    };
+    Ok(PeerPacket::AckEpoch {
+        last,
         current_epoch,
+        starts: starts.into_iter().map(to_start).collect(),
     })
 }
 

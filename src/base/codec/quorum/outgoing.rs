@@ -6,6 +6,7 @@ use proto::jute;
 use proto::quorum::kind;
 use proto::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION};
 use tree::acl::Identity;
+use tree::epoch_start::EpochStart;
 use tree::password::PasswordKind;
 use zab::message::{Hello, Packet};
 use zab::origin::DataOrigin;
@@ -44,6 +45,11 @@ impl<'p> Outgoing<'p> {
         match packet {
             PeerPacket::Zab(packet) => of_zab(packet),
             PeerPacket::Hello { hello, passwords } => of_hello(hello, *passwords),
+            PeerPacket::AckEpoch {
+                last,
+                current_epoch,
+                starts,
+            } => of_ack_epoch(*last, *current_epoch, starts),
             PeerPacket::Request(request) => of_request(request),
             PeerPacket::Pong { last, touched } => Outgoing::bare(kind::PING, last.to_wire()).with_data(|data| {
                 for (session, timeout_ms) in touched {
@@ -168,9 +174,15 @@ fn of_ensemble(origin: DataOrigin) -> Outgoing<'static> {
     })
 }
 
-fn of_ack_epoch(last: Zxid, current_epoch: Option<Epoch>) -> Outgoing<'static> {
+fn of_ack_epoch(last: Zxid, current_epoch: Option<Epoch>, starts: &[EpochStart]) -> Outgoing<'static> {
     let epoch = current_epoch.map_or(NO_EPOCH, |epoch| epoch.to_u32().cast_signed());
-    Outgoing::bare(kind::ACK_EPOCH, last.to_wire()).with_data(|data| data.extend_from_slice(&epoch.to_be_bytes()))
+    Outgoing::bare(kind::ACK_EPOCH, last.to_wire()).with_data(|data| {
+        data.extend(epoch.to_be_bytes());
+        for start in starts {
+            data.extend(start.zxid.to_wire().to_be_bytes());
+            data.extend(start.fingerprint.to_be_bytes());
+        }
+    })
 }
 
 fn of_zab(packet: &Packet) -> Outgoing<'_> {
@@ -178,7 +190,7 @@ fn of_zab(packet: &Packet) -> Outgoing<'_> {
         Packet::Hello(hello) => of_hello(hello, PasswordKind::Computed),
         Packet::LeaderInfo { epoch, is_ringkeeper } => of_leader_info(*epoch, *is_ringkeeper),
         Packet::Ensemble { origin } => of_ensemble(*origin),
-        Packet::AckEpoch { last, current_epoch } => of_ack_epoch(*last, *current_epoch),
+        Packet::AckEpoch { last, current_epoch } => of_ack_epoch(*last, *current_epoch, &[]),
         Packet::Diff { last } => Outgoing::bare(kind::DIFF, last.to_wire()),
         Packet::Trunc { last } => Outgoing::bare(kind::TRUNC, last.to_wire()),
         Packet::Snap { last } => Outgoing::bare(kind::SNAP, last.to_wire()),

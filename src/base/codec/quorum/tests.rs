@@ -1,6 +1,5 @@
 //! Tests with captured packets in both directions, and with invalid packets.
 
-use ids::Epoch;
 use zab::message::Hello;
 use zab::origin::{DataOrigin, EnsembleId};
 
@@ -304,6 +303,21 @@ fn a_missing_current_epoch_round_trips() {
     let bytes = encoded(&ack);
     assert_eq!(bytes[DATA_LEN_FIELD.end..][..4], MINUS_ONE);
     assert_eq!(from_raw(raw(&bytes), FromLearner), Ok(ack));
+}
+
+#[test]
+fn the_starts_of_epochs_follow_what_earlier_versions_read() {
+    let start = EpochStart {
+        zxid: Zxid::new(Epoch::new(7), 1),
+        fingerprint: u64::MAX,
+    };
+    let ack = PeerPacket::AckEpoch {
+        last: Zxid::new(Epoch::new(7), 9),
+        current_epoch: Some(Epoch::new(8)),
+        starts: vec![start],
+    };
+    assert_eq!(encoded(&ack)[DATA_LEN_FIELD.end..][..4], 8_i32.to_be_bytes());
+    assert_round_trips(ack, FromLearner);
 }
 
 /// ZooKeeper's leader drops a learner whose reply to PING has null data.

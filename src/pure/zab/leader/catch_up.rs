@@ -12,6 +12,13 @@ use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
 use crate::sync::{self, LogLookup, SyncMethod, SyncPlan};
 
 impl Leader {
+    /// Records that the history of the learner on `link` has forked from this leader's, so that it needs a snapshot.
+    pub(crate) fn on_forked(&mut self, link: LinkId) {
+        if let Some(handler) = self.handlers.get_mut(&link) {
+            handler.has_forked = true;
+        }
+    }
+
     /// Handles the result of looking up a learner's last zxid in the log on disk.
     pub fn on_located(&mut self, history: &mut History, link: LinkId, located: LogLookup, out: &mut Outbox) {
         if let Some(handler) = self.handlers.get(&link)
@@ -79,7 +86,7 @@ impl Leader {
         let wants_snapshot = handler.current_epoch.is_none() && handler.last == Zxid::ZERO;
         // An abstaining Java learner sends the zxid -1.
         let has_no_history = handler.last.to_wire() < 0;
-        let plan = if wants_snapshot || has_no_history {
+        let plan = if wants_snapshot || has_no_history || handler.has_forked {
             SyncPlan::Snap
         } else {
             sync::decide(handler.last, self.commit_point(history), history, handler.is_ringkeeper)

@@ -80,6 +80,8 @@ pub struct LearnerHandler {
     pub last: Zxid,
     /// Its current epoch, from ACKEPOCH.
     pub current_epoch: Option<Epoch>,
+    /// Whether it has other transactions than the leader with the same zxids.
+    pub(super) has_forked: bool,
     /// The last proposal that it was sent or already had.
     pub sent: Zxid,
     /// The last commit that it was sent, or that it is known to have made early.
@@ -154,6 +156,7 @@ impl LearnerHandler {
             stage: HandlerStage::Greeted,
             last: Zxid::ZERO,
             current_epoch: None,
+            has_forked: false,
             sent: Zxid::ZERO,
             sent_commit: Zxid::ZERO,
             sent_durable: Zxid::ZERO,

@@ -133,6 +133,13 @@ impl Peer {
         }
     }
 
+    /// Records that the learner on `link` has other transactions with the same zxids. Call this before its ACKEPOCH.
+    pub fn on_forked(&mut self, link: LinkId) {
+        if let Some(leader) = self.mode.leader_mut() {
+            leader.on_forked(link);
+        }
+    }
+
     /// Records which voter, if any, could not connect to the quorum port of the learner on `link`.
     pub fn on_probed(&mut self, link: LinkId, unreached_by: Option<Sid>) {
         if let Some(leader) = self.mode.leader_mut() {

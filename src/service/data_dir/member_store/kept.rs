@@ -44,6 +44,9 @@ where
                 has_committed: Inclusion::Missing,
                 ..
             } => KeptFor::LostWrites,
+            // A member that was marked as damaged with a readable log had another tree than its quorum. That is damage
+            // only if both have the same history.
+            _ if self.is_damaged() && comparison.may_have_forked() => KeptFor::LostWrites,
             Comparison {
                 has_last: Inclusion::Present,
                 ..

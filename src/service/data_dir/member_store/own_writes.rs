@@ -7,7 +7,8 @@
 //! 2. The replica compares them with the tree of the leader's snapshot.
 //! 3. At the adoption, the store adds what the log after that snapshot shows.
 //!
-//! A Ringkeeper leader's tree usually records where each epoch has ended. Otherwise only the changes can show a loss.
+//! A Ringkeeper leader's tree records where each epoch has ended, and with which transaction it began. Equal zxids prove
+//! nothing if those transactions differ. In a tree without these records, only the changes can show a loss.
 //!
 //! Invariant: a transaction is reported as missing only with proof.
 
@@ -16,6 +17,7 @@ use std::collections::VecDeque;
 use ids::{Epoch, Zxid};
 use output::cause::with_cause;
 use storage::{Disk, Log, ReadError};
+use tree::epoch_start::{EpochStart, have_forked};
 use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 
@@ -54,7 +56,7 @@ pub(super) enum Inclusion {
 }
 
 /// What a leader's state has of a member's [`OwnWrites`].
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Comparison {
     /// The zxid of the leader's snapshot.
     snapshot: Zxid,
@@ -62,6 +64,19 @@ pub struct Comparison {
     pub(super) has_last: Inclusion,
     committed: Zxid,
     pub(super) has_committed: Inclusion,
+    /// The first transactions of the member's epochs.
+    own_starts: Vec<EpochStart>,
+    /// The first transactions of the leader's epochs.
+    leader_starts: Vec<EpochStart>,
+}
+
+impl Comparison {
+    /// Returns whether the member has committed transactions that may differ from the leader's with the same zxids.
+    pub(super) fn may_have_forked(&self) -> bool {
+        let mut shared = self.own_starts.iter().filter(|own| self.leader_starts.contains(own));
+        let shares_epoch = shared.any(|start| start.zxid.epoch() == self.committed.epoch());
+        self.committed != Zxid::ZERO && !shares_epoch
+    }
 }
 
 /// A committed change of a znode. No later transaction can undo it without deleting that znode.
@@ -81,8 +96,9 @@ enum Effect {
 }
 
 impl OwnWrites {
-    /// Compares these writes with the tree of a leader's snapshot.
-    pub fn compare(&self, tree: &Tree) -> Comparison {
+    /// Compares these writes with the tree of a leader's snapshot. `own_starts` are the first transactions of their
+    /// epochs.
+    pub fn compare(&self, own_starts: Vec<EpochStart>, tree: &Tree) -> Comparison {
         let has_committed = if self.changes.iter().any(|change| change.is_missing_in(tree)) {
             Inclusion::Missing
         } else {
@@ -94,6 +110,8 @@ impl OwnWrites {
             has_last: inclusion_in(tree, self.last),
             committed: self.committed,
             has_committed,
+            own_starts,
+            leader_starts: tree.epoch_starts().collect(),
         }
     }
 
@@ -210,6 +228,17 @@ where
             comparison.has_committed = inclusion_in_log(&log, comparison.committed).await;
         }
 
+        for own in &comparison.own_starts {
+            if own.zxid > comparison.snapshot {
+                comparison.leader_starts.extend(start_in_log(&log, own.zxid).await);
+            }
+        }
+        // Only a member that has forgotten its promises causes a fork, so the commit point does not matter.
+        if have_forked(&comparison.own_starts, &comparison.leader_starts) {
+            comparison.has_last = Inclusion::Missing;
+            comparison.has_committed = Inclusion::Missing;
+        }
+
         // A leader has named the end of the common history. That is proof, unless its state shows otherwise: ZooKeeper
         // also truncates what it has committed and not applied yet.
         if was_refused == Some(comparison.last) {
@@ -263,4 +292,14 @@ async fn inclusion_in_log<D: Disk>(log: &Log<D>, zxid: Zxid) -> Inclusion {
         Ok(_) => Inclusion::Missing,
         Err(_) => Inclusion::Unknown,
     }
+}
+
+/// Returns the transaction `first` as the start of its epoch, if it can be read from `log`.
+async fn start_in_log<D: Disk>(log: &Log<D>, first: Zxid) -> Option<EpochStart> {
+    let mut cursor = log.read_after_async(first.to_u64() - 1).await.ok()?;
+    let one_record_bytes = 1;
+    let records = cursor.next_records(one_record_bytes).await.ok()?;
+    let (_, entry) = records.first()?;
+    let txn = codec::txn::decode(entry, None).ok()?;
+    (txn.zxid == first).then(|| EpochStart::of(&txn))
 }

@@ -4,6 +4,7 @@
 
 mod crash;
 mod damage;
+mod kept;
 mod read;
 mod truncation;
 
@@ -15,6 +16,7 @@ use futures_lite::future::block_on;
 use ids::{Epoch, SessionId, Xid, Zxid};
 use storage::mem::Call;
 use storage::{LogOptions, MemDisk, SnapshotWriter};
+use tree::epoch_start::EpochStart;
 use tree::tree::TreeOptions;
 use tree::txn::{Txn, TxnOp};
 
@@ -205,6 +207,11 @@ fn write_snapshot(disk: &MemDisk, store: &MemberStore<MemDisk>, tree: &mut Tree)
 
 /// Stages a leader's state, and returns whether that succeeded.
 fn stage(store: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
+    stage_instead_of(store, Vec::new(), tree)
+}
+
+/// Like `stage`, for a member whose epochs have begun with `own_starts`.
+fn stage_instead_of(store: &MemberStore<MemDisk>, own_starts: Vec<EpochStart>, tree: &mut Tree) -> bool {
     let (body, metadata) = snapshot_of(tree);
     block_on(async {
         store.begin_state(tree.last_zxid()).await.unwrap();
@@ -214,7 +221,7 @@ fn stage(store: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
         }
         let is_staged = store.end_state(&metadata).await.unwrap();
         if is_staged {
-            store.set_comparison(store.own_writes().await.compare(tree));
+            store.set_comparison(store.own_writes().await.compare(own_starts, tree));
         }
         is_staged
     })

@@ -41,7 +41,7 @@ where
                 let replaced = if is_ready { Some(store.own_writes().await) } else { None };
                 self.report(FromLog::StateReady { replaced });
             }
-            ToLog::Compared(comparison) => store.set_comparison(comparison),
+            ToLog::Compared(comparison) => store.set_comparison(*comparison),
             ToLog::Reload => {
                 self.sync_and_report().await?;
                 let reload = store.change_files(store.reload());

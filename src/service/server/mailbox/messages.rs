@@ -434,7 +434,7 @@ pub enum ToLog {
         metadata: Vec<u8>,
     },
     /// What the staged snapshot has of the writes in `StateReady`. It decides whether the replaced files are kept.
-    Compared(Comparison),
+    Compared(Box<Comparison>),
     /// Discard any staged generation, and load the tree from disk. Answered with `Reloaded`.
     Reload,
     /// The current generation is damaged. Keep its files when it is replaced.

@@ -10,6 +10,7 @@
 mod arrivals;
 mod election_port;
 mod event_log;
+mod forks;
 mod heartbeats;
 mod packets;
 mod passwords;
@@ -501,18 +502,20 @@ impl ZabHandler<'_> {
 
     /// Called when the log has stored the leader's snapshot, or has failed to.
     fn end_receiving(&mut self, replaced: Option<&OwnWrites>) {
-        let Some(snapshot) = self.zab.receiving.take() else {
+        let Some(mut snapshot) = self.zab.receiving.take() else {
             return;
         };
         let unstored_bytes = if replaced.is_some() { 0 } else { snapshot.body_len() };
         self.db.snapshots().space.incoming_bytes.set(unstored_bytes);
 
+        let own_starts = snapshot.take_replaced_starts();
         let tree = snapshot.end(&mut self.member.connections);
         let mut last = None;
         if let Some(tree) = tree
             && let Some(replaced) = replaced
         {
-            self.db.post_after_snapshot(ToLog::Compared(replaced.compare(&tree)));
+            let comparison = Box::new(replaced.compare(own_starts, &tree));
+            self.db.post_after_snapshot(ToLog::Compared(comparison));
             last = Some(tree.last_zxid());
             tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), "received the leader's snapshot");
             self.replace_tree(tree);

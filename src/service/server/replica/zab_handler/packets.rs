@@ -29,7 +29,7 @@ use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 
 use super::election_port::{ElectionPort, HANGS_UP, Received};
-use super::{ZabHandler, arrivals};
+use super::{ZabHandler, arrivals, forks};
 use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, SocketId};
 use crate::replica::control::wire_id;
@@ -137,6 +137,7 @@ impl ZabHandler<'_> {
                 hello,
                 passwords: self.zab.shared.passwords.configured(),
             },
+            Packet::AckEpoch { last, current_epoch } => forks::ack_epoch(self.member, self.db, last, current_epoch),
             Packet::UpToDate => {
                 self.passwords().decide();
                 self.passwords().report(link);
@@ -481,6 +482,14 @@ impl ZabHandler<'_> {
             PeerPacket::Zab(packet) => self.on_zab_packet(link, packet),
             PeerPacket::Hello { hello, .. } => self.on_zab_packet(link, Packet::Hello(hello)),
             PeerPacket::Passwords(kind) => _ = self.passwords().adopt(kind),
+            PeerPacket::AckEpoch {
+                last,
+                current_epoch,
+                starts,
+            } => {
+                forks::check_learner(self.member, self.db, link, &starts);
+                self.on_zab_packet(link, Packet::AckEpoch { last, current_epoch });
+            }
             PeerPacket::Pong { last, touched } => {
                 self.with_requests(|requests, _| requests.if_leading(|leading| leading.on_touched(link, &touched)));
                 self.on_zab_packet(link, Packet::Pong { last });

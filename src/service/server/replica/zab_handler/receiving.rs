@@ -12,12 +12,13 @@ use data_dir::recovery::load::Batch;
 use data_dir::snapshot;
 use ids::{Millis, Zxid};
 use output::cause::with_cause;
+use tree::epoch_start::EpochStart;
 use tree::loader::{LoadError, SnapshotSource, TreeLoader};
 use tree::snapshot::SnapshotHead;
 use tree::tree::Tree;
 use zab::message::LinkId;
 
-use super::SNAPSHOT_STALL_MAX_MS;
+use super::{SNAPSHOT_STALL_MAX_MS, forks};
 use crate::mailbox::messages::ToLog;
 use crate::replica::database::Database;
 use crate::replica::member::Member;
@@ -47,6 +48,8 @@ pub(crate) struct IncomingSnapshot {
     /// When bytes last arrived, by the protocol's clock. Time in which this member does not read the link also advances
     /// it.
     heard_at: Millis,
+    /// The first transactions of the epochs in the state that the snapshot replaces.
+    replaced_starts: Vec<EpochStart>,
 }
 
 impl IncomingSnapshot {
@@ -68,6 +71,7 @@ impl IncomingSnapshot {
             body_len: 0,
             tree: None,
             heard_at: member.clock(),
+            replaced_starts: forks::epoch_starts(db),
         }
     }
 
@@ -134,6 +138,11 @@ impl IncomingSnapshot {
     /// Whether the link has closed before the snapshot was complete.
     pub(crate) fn is_lost(&self, connections: &QuorumConnections) -> bool {
         self.tree.is_none() && connections.socket_of(self.link).is_none()
+    }
+
+    /// Takes the first transactions of the epochs in the state that the snapshot replaces.
+    pub(super) fn take_replaced_starts(&mut self) -> Vec<EpochStart> {
+        std::mem::take(&mut self.replaced_starts)
     }
 
     /// Switches the connection back to packets, and returns the tree if it is complete.
