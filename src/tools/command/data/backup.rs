@@ -137,7 +137,7 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     let clients = if arguments.set_aside.is_some() {
         Ok(Vec::new())
     } else {
-        arguments.targets.clients()
+        arguments.targets.clients(credentials(arguments))
     };
     let clients = match clients {
         Ok(clients) => clients,
@@ -224,13 +224,16 @@ fn set_aside(store: &BackupStore, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+fn credentials(arguments: &Arguments) -> Option<&Auth> {
+    arguments.auth_file.as_ref().or(arguments.auth.as_ref())
+}
+
 fn build_runner(
     arguments: &Arguments,
     clients: Vec<AdminClient>,
     store: BackupStore,
 ) -> Result<BackupRunner, SourceError> {
-    let credentials = arguments.auth_file.as_ref().or(arguments.auth.as_ref());
-    let header = authorization(credentials);
+    let header = authorization(credentials(arguments));
     let mut sources = clients
         .into_iter()
         .map(|client| SourceServer::with_client(client, &header));

@@ -118,7 +118,10 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
 fn select(arguments: &Arguments) -> Result<AdminClient, DrainError> {
     let target = arguments.target.as_deref().unwrap_or_default().trim();
     match arguments.member.or(target.parse().ok()) {
-        Some(id) => Ok(targets::member(targets::ensemble(&arguments.server)?, id)),
+        Some(id) => {
+            let servers = targets::ensemble(&arguments.server)?;
+            Ok(targets::member(servers, arguments.credentials.0.as_ref(), id))
+        }
         None if arguments.server.is_empty() => Ok(targets::admin_address(target)?),
         None => Err(DrainError::NotAnId(target.to_owned())),
     }

@@ -100,7 +100,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
 async fn rebalance(arguments: &Arguments) -> Result<(), RebalanceError> {
     let deadline = Instant::now() + arguments.timeout;
     let mut ports = Vec::new();
-    for client in arguments.targets.clients()? {
+    for client in arguments.targets.clients(arguments.credentials.0.as_ref())? {
         ports.push(AdminPort::new(client, &arguments.credentials)?);
     }
     let request = RebalanceRequest {

@@ -14,6 +14,7 @@ use client::connect_string::{Address, ConnectString, ConnectStringError};
 use client::internal::transport;
 use hyper::Uri;
 
+use super::credentials::Auth;
 use locate::LocateError;
 
 const VARIABLE: &str = "RINGKEEPER_CONNECT";
@@ -52,17 +53,17 @@ pub(crate) enum TargetError {
 }
 
 impl Targets {
-    /// Returns a client for each selected server, and at least one.
-    pub(crate) fn clients(&self) -> Result<Vec<AdminClient>, TargetError> {
+    /// Returns a client for each selected server, and at least one. `auth` is needed for a protected member list.
+    pub(crate) fn clients(&self, auth: Option<&Auth>) -> Result<Vec<AdminClient>, TargetError> {
         let servers = ensemble(&self.server)?;
         if self.all || !self.member.is_empty() {
             let ids = if self.all {
-                locate::member_ids(&servers)?
+                locate::member_ids(&servers, auth)?
             } else {
-                locate::check_ids(&servers, &self.member)?;
+                locate::check_ids(&servers, auth, &self.member)?;
                 self.member.clone()
             };
-            return Ok(ids.into_iter().map(|id| member(servers.clone(), id)).collect());
+            return Ok(ids.into_iter().map(|id| member(servers.clone(), auth, id)).collect());
         }
 
         // ZooKeeper cannot be asked for its admin port, and a local server may have another client port or need TLS there.
@@ -126,8 +127,9 @@ pub(crate) fn ensemble(option: &[Servers]) -> Result<Vec<Address>, TargetError> 
 }
 
 /// Returns a client for the member `id` of the ensemble at `servers`.
-pub(crate) fn member(servers: Vec<Address>, id: u64) -> AdminClient {
-    let locator = locate::locator(move || locate::member(&servers, id).map(Some));
+pub(crate) fn member(servers: Vec<Address>, auth: Option<&Auth>, id: u64) -> AdminClient {
+    let auth = auth.cloned();
+    let locator = locate::locator(move || locate::member(&servers, auth.as_ref(), id).map(Some));
     AdminClient::new(&format!("member {id}")).with_locator(locator)
 }
 
@@ -197,7 +199,7 @@ mod tests {
             all: false,
             member: Vec::new(),
         };
-        let clients = targets.clients()?;
+        let clients = targets.clients(None)?;
         Ok(clients.iter().map(|client| client.address().to_owned()).collect())
     }
 

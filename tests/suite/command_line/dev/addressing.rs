@@ -89,6 +89,33 @@ fn one_connect_string_and_an_id_select_a_member() {
     assert!(draining(&dev).is_empty());
 }
 
+/// Regression: the lookup ignored the credentials.
+#[test]
+fn credentials_read_a_protected_member_list() {
+    let dev = Dev::start(&["--port", "0"]);
+    let rows = dev.rows();
+    let as_amy = |connect: &str, words: &str| {
+        command(&dev, connect, &format!("{words} --auth digest:amy:secret")).expect_success(words);
+    };
+    let first = &rows[0].clients;
+    as_amy(first, "cli setAcl /zookeeper/config auth::r");
+    // This makes her an administrator.
+    as_amy(first, "cli setAcl / auth::cdrwa");
+
+    assert_refused(&command(&dev, first, "backup --all backup"), "without credentials");
+    let refused = command(&dev, first, "drain 2 --auth digest:eve:secret");
+    assert_refused(&refused, "cannot read the member list");
+
+    as_amy(first, "backup --all backup");
+    as_amy(first, "rebalance --all --dry-run");
+    as_amy(first, "drain 2");
+    assert_eq!(draining(&dev), [2]);
+    // A draining member refuses sessions, but still reports its own id.
+    as_amy(&rows[1].clients, "drain 2");
+    as_amy(first, "drain --undo 2");
+    assert!(draining(&dev).is_empty());
+}
+
 #[test]
 fn a_member_of_another_ensemble_is_not_drained() {
     let mut dev = Dev::start(&["--port", "0"]);

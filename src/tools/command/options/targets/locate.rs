@@ -1,6 +1,7 @@
 //! Finds a server's admin port from a client address or a server id (`status::identity`). All functions block.
 //!
-//! No session is needed, so this also works at a member that is draining or has no leader.
+//! Only a protected member list needs a session. Otherwise this also works at a member that is draining or has no
+//! leader.
 //!
 //! Invariant: nothing is guessed. A server counts as a member only if it reports that member's id. In addition, either
 //! the user must have named the server, or it must report the same ensemble id as the named servers.
@@ -13,19 +14,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use backup::admin_client::{Location, Locator};
-use client::connect_string::Address;
+use client::connect_string::{Address, ConnectString};
 use client::internal::roster::{Roster, list_addresses};
 use client::internal::transport::{self, Stream};
 use client::internal::{Port, diagnose};
+use client::members;
 use client::survey::survey;
 use futures_lite::future;
 use shell::member_list::id_list;
 use status::identity::{COMMAND, INSTANCE_HEADER, Identity};
+use zab::config::EnsembleConfig;
+
+use crate::error::CommandError;
+use crate::options::client::ClientArguments;
+use crate::options::credentials::{Auth, Credentials};
 
 /// The timeout for connecting, and for each read.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum length of a response's first line. An identity has about 120 bytes.
 const LINE_LEN_MAX: u64 = 1024;
+/// The timeout of the session that reads a protected member list.
+const SESSION_TIMEOUT_MS: u32 = 10_000;
 
 /// Why a server's admin port cannot be found.
 #[derive(Debug, thiserror::Error)]
@@ -36,8 +45,12 @@ pub(crate) enum LocateError {
         "this is a client port, at which member {id} has responded; to select that member, pass `{id} --server {server}`"
     )]
     ClientPort { id: u64, server: Address },
-    #[error("no server provides the member list without credentials; use --server or --member instead of --all")]
+    #[error(
+        "no server provides the member list without credentials; pass --auth-file, or list the members in --server instead of --all"
+    )]
     NoMemberList,
+    #[error("cannot read the member list: {0}. Listing the members in --server avoids that")]
+    UnreadableList(String),
     #[error("member {id}: there is no such member; the members are {}", id_list(.members))]
     UnknownId { id: u64, members: Vec<u64> },
     /// The member list lacks an id. The message omits that id, because the admin client adds it.
@@ -102,8 +115,10 @@ pub(super) fn reject_client_port(server: &Address) -> Result<(), LocateError> {
 }
 
 /// Returns the ids of all members, and at least one.
-pub(super) fn member_ids(servers: &[Address]) -> Result<Vec<u64>, LocateError> {
-    let ids: Vec<u64> = Ensemble::ask(servers)?.listed.into_keys().collect();
+pub(super) fn member_ids(servers: &[Address], auth: Option<&Auth>) -> Result<Vec<u64>, LocateError> {
+    let mut ensemble = Ensemble::ask(servers)?;
+    ensemble.read_withheld_list(auth)?;
+    let ids: Vec<u64> = ensemble.listed.into_keys().collect();
     if ids.is_empty() {
         return Err(LocateError::NoMemberList);
     }
@@ -111,8 +126,8 @@ pub(super) fn member_ids(servers: &[Address]) -> Result<Vec<u64>, LocateError> {
 }
 
 /// Fails if the member list lacks one of `ids`. A list that is unavailable is no error, because a command may retry.
-pub(super) fn check_ids(servers: &[Address], ids: &[u64]) -> Result<(), LocateError> {
-    let Ok(members) = member_ids(servers) else {
+pub(super) fn check_ids(servers: &[Address], auth: Option<&Auth>, ids: &[u64]) -> Result<(), LocateError> {
+    let Ok(members) = member_ids(servers, auth) else {
         return Ok(());
     };
     match ids.iter().find(|id| !members.contains(id)) {
@@ -122,8 +137,14 @@ pub(super) fn check_ids(servers: &[Address], ids: &[u64]) -> Result<(), LocateEr
 }
 
 /// Finds the admin port of the member `id`.
-pub(super) fn member(servers: &[Address], id: u64) -> Result<Location, LocateError> {
-    let ensemble = Ensemble::ask(servers)?;
+pub(super) fn member(servers: &[Address], auth: Option<&Auth>, id: u64) -> Result<Location, LocateError> {
+    let mut ensemble = Ensemble::ask(servers)?;
+    // A named member needs no list. It may be draining, and would then refuse the session.
+    let is_named = ensemble.named.iter().any(|(_, identity)| identity.id == Some(id));
+    if !is_named {
+        ensemble.read_withheld_list(auth)?;
+    }
+
     let listed = ensemble.listed_member(id);
     let named = ensemble.named.iter().filter(|(_, identity)| identity.id == Some(id));
     // Prefer the address in the member list, because an address that the user has named may belong to a proxy on
@@ -171,20 +192,25 @@ impl Ensemble {
 
         let mut roster = Roster::default();
         future::block_on(roster.ask(&responding));
-        let mut listed = BTreeMap::new();
-        for (id, address) in roster
-            .list
-            .iter()
-            .flat_map(|list| list_addresses(list, first_responding))
-        {
-            listed.insert(id.to_u64(), address);
-        }
+        let listed = roster.list.map(|list| addresses_by_id(&list, first_responding));
 
         Ok(Ensemble {
             id: ids.first().copied(),
             named,
-            listed,
+            listed: listed.unwrap_or_default(),
         })
+    }
+
+    /// Reads the member list in a session, if the servers have withheld it and the user has credentials.
+    fn read_withheld_list(&mut self, auth: Option<&Auth>) -> Result<(), LocateError> {
+        if let Some(auth) = auth
+            && self.listed.is_empty()
+        {
+            let servers: Vec<Address> = self.named.iter().map(|(server, _)| server.clone()).collect();
+            let list = read_list(&servers, auth).map_err(|error| LocateError::UnreadableList(error.text))?;
+            self.listed = addresses_by_id(&list, &servers[0]);
+        }
+        Ok(())
     }
 
     /// Returns the listed address of member `id`, and the identity of the server there. Fails unless that server
@@ -206,6 +232,29 @@ impl Ensemble {
         };
         Err(LocateError::Unconfirmed { cause })
     }
+}
+
+/// Reads the member list in a session with these credentials.
+fn read_list(servers: &[Address], auth: &Auth) -> Result<EnsembleConfig, CommandError> {
+    let arguments = ClientArguments {
+        server: ConnectString {
+            servers: servers.to_vec(),
+            chroot: Box::default(),
+        },
+        credentials: Credentials(Some(auth.clone())),
+        auth: None,
+        acl: None,
+        session_timeout: SESSION_TIMEOUT_MS,
+    };
+    let client = arguments.client();
+    let read = async { members::current(&client).await.map_err(CommandError::from) };
+    arguments.drive(&client, future::or(read, arguments.fail_if_unreachable(&client)))
+}
+
+/// Returns the client address of each member. One without a client port is assumed to use that of `known`.
+fn addresses_by_id(list: &EnsembleConfig, known: &Address) -> BTreeMap<u64, Address> {
+    let addresses = list_addresses(list, known).into_iter();
+    addresses.map(|(id, address)| (id.to_u64(), address)).collect()
 }
 
 /// Returns the admin port that a server has reported at its client address `server`.
