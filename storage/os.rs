@@ -42,8 +42,8 @@ use crate::disk::{Disk, Entry, FreeSpace, HeldFile, Metadata, OpenMode, Strategy
 use crate::lock::segments::SegmentLock;
 use crate::scrub::ScrubTarget;
 use crate::sys::map::ReadMap;
+pub(crate) use file::OsFile;
 use file::is_direct;
-pub(crate) use file::{OsBuffer, OsFile};
 use space::SpaceTracker;
 
 /// The space of a removed large file is freed in steps of this size, with the pause below: at most 420 MB/s.

@@ -8,22 +8,13 @@
 
 use std::rc::Rc;
 
-use super::state::ChunkKind;
+use super::state::{ChunkKind, Unsynced};
 use super::{Log, SyncGuard};
 use crate::disk::{Disk, DiskFile, Wait};
 use crate::error::SyncError;
-use crate::record::Position;
 
 /// The length of the unsynced batches from which a flush syncs. It bounds how long any sync delays the next batch.
 const UNSYNCED_LEN_MAX: u64 = 4 << 20;
-
-/// The batches at the end of the log that have not been synced. They are all in one segment.
-pub(super) struct Unsynced<F> {
-    pub file: Rc<F>,
-    /// The end of the stable log.
-    pub start: Position,
-    stable_seq: u64,
-}
 
 impl<D: Disk> Log<D> {
     /// Like [`sync_by`](Log::sync_by). Without [`force_sync`](super::LogOptions::force_sync), it usually returns as soon

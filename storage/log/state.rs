@@ -11,7 +11,6 @@ use std::task::Waker;
 
 use super::Landmarks;
 use super::chunk::{Active, Chunk, Extent};
-use super::flush::Unsynced;
 use crate::disk::{DiskFile, block_down, block_up};
 use crate::error::SyncError;
 use crate::record::{self, BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
@@ -92,6 +91,14 @@ impl SegmentPin {
 pub(crate) struct Prepared<F: DiskFile> {
     pub index: u64,
     pub file: Rc<F>,
+}
+
+/// The batches at the end of the log that have not been synced. They are all in one segment.
+pub(super) struct Unsynced<F> {
+    pub file: Rc<F>,
+    /// The end of the stable log.
+    pub start: Position,
+    pub stable_seq: u64,
 }
 
 /// Which chunk to write next.

@@ -28,6 +28,7 @@ use crate::reply::encode_acl;
 use crate::txn::decode_acl;
 
 /// The key of [`AclList::open`], which needs no table entry. Used for the built-in nodes and for ZooKeeper's null list.
+#[cfg(test)]
 pub(crate) const ACL_KEY_OPEN: i64 = -1;
 
 /// The signature that follows the body in a stream, encoded as a ustring.
@@ -177,7 +178,7 @@ pub enum Item<'a> {
         path: Cow<'a, str>,
         /// Its data. `None` is null, which differs from empty.
         data: Option<&'a [u8]>,
-        /// A key of the table, or [`ACL_KEY_OPEN`].
+        /// A key of the table, or -1 for the open ACL.
         acl_key: i64,
         /// The stat as stored in the tree.
         stat: StatPersisted,

@@ -94,7 +94,7 @@ pub fn entries() -> Vec<Vec<u8>> {
 
 /// Returns the failed multi from [`entries`] as resent by a leader. Every operation has type -1 but keeps its original
 /// body.
-pub(crate) fn failed_multi_again() -> Vec<u8> {
+pub fn failed_multi_again() -> Vec<u8> {
     packet_data(include_str!(
         "../../../net/proto/testdata/q12_PROPOSAL_failed_multi_from_committedLog.hex"
     ))
@@ -115,7 +115,7 @@ pub fn log_files() -> [Vec<u8>; 1] {
 }
 
 /// Returns the entries of the log file. After a 16-byte header, each is stored as checksum i64, length i32, entry, 'B'.
-pub(crate) fn log_entries() -> Vec<Vec<u8>> {
+pub fn log_entries() -> Vec<Vec<u8>> {
     let [file] = log_files();
     let mut reader = Reader::new(&file[HEADER_LEN..]);
     let mut entries = Vec::new();

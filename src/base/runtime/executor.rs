@@ -174,16 +174,6 @@ impl DriverState {
     }
 }
 
-impl RuntimeError {
-    /// Returns the error that reports glommio as unavailable because of `cause`.
-    pub(crate) fn of_glommio(cause: io::Error) -> RuntimeError {
-        RuntimeError {
-            driver: Driver::Glommio,
-            cause,
-        }
-    }
-}
-
 /// Explains the choice of a driver: by the `failures` of the preferred ones, or by the `preference` if none failed.
 fn reason_for_choice(preference: &str, failures: &[RuntimeError]) -> String {
     if failures.is_empty() {

@@ -417,8 +417,6 @@ impl Applier<'_> {
         for node_path in unlisted {
             self.delete(&node_path);
         }
-
-        self.effects.set_closed_session(session);
     }
 }
 

@@ -9,8 +9,6 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use ids::SessionId;
-
 use crate::acl::AclList;
 use crate::path;
 
@@ -82,7 +80,6 @@ pub struct Effects {
     records: Vec<Record>,
     /// The paths of all records, concatenated.
     paths: String,
-    closed_session: Option<SessionId>,
     digest_mismatch: Option<DigestMismatch>,
     wide_parent: Option<WideParent>,
     skips_changes: bool,
@@ -111,7 +108,6 @@ impl Effects {
     pub fn clear(&mut self) {
         self.records.clear();
         self.paths.clear();
-        self.closed_session = None;
         self.digest_mismatch = None;
         self.wide_parent = None;
     }
@@ -135,11 +131,6 @@ impl Effects {
                 parent_acl,
             }
         })
-    }
-
-    /// Returns the session that was closed. The caller closes its connection, if this server has it.
-    pub(crate) fn closed_session(&self) -> Option<SessionId> {
-        self.closed_session
     }
 
     /// Returns the digest mismatch, if any. The caller only reports it.
@@ -182,11 +173,6 @@ impl Effects {
             acl: acl.clone(),
             parent_acl: parent_acl.cloned(),
         });
-    }
-
-    /// Records that the transaction has closed `session`.
-    pub(crate) fn set_closed_session(&mut self, session: SessionId) {
-        self.closed_session = Some(session);
     }
 
     /// Records that the tree's digest differs from the one in the transaction.

@@ -260,6 +260,7 @@ impl SessionTracker {
     }
 
     /// Returns the time at which the next session expires.
+    #[cfg(test)]
     pub(crate) fn next_expiry(&self) -> Option<Millis> {
         self.buckets.first_key_value().map(|(&expiry, _)| Millis::new(expiry))
     }

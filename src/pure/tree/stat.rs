@@ -83,7 +83,7 @@ impl StatPersisted {
     }
 
     /// Converts to the stat that clients see. `visible_owner` is the session of an ephemeral, or else 0.
-    pub(crate) fn to_stat(&self, visible_owner: i64, data_length: usize, child_count: u32) -> Stat {
+    pub(crate) fn to_stat(self, visible_owner: i64, data_length: usize, child_count: u32) -> Stat {
         Stat {
             czxid: self.czxid,
             mzxid: self.mzxid,

@@ -221,11 +221,6 @@ impl ElectionConnManager {
         self.on_looking(true, now, out);
     }
 
-    /// Records that the election has ended, so that lost connections are no longer redialled.
-    pub(crate) fn on_election_ended(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        self.on_looking(false, now, out);
-    }
-
     /// Queues a notification for `to`, replacing any unsent one.
     pub fn on_send(&mut self, to: Sid, notification: Notification, now: Millis, out: &mut Vec<ElectionConnAction>) {
         assert!(to != self.me, "a server never dials itself");

@@ -140,7 +140,7 @@ impl Certificates {
             return Ok(());
         };
         let contents = Arc::clone(&self.current().contents);
-        revocations.check_for(chain, purpose, contents).await
+        revocations.check(chain, purpose, contents).await
     }
 
     /// Verifies a client's chain as this port's handshake would: against the current trust store, and for revocation.

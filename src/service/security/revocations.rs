@@ -128,7 +128,7 @@ impl Revocations {
         Some(Revocations(sender))
     }
 
-    /// Checks that no certificate of a client's chain is revoked.
+    /// Checks that no certificate of a client's or a server's chain is revoked.
     ///
     /// # Errors
     /// A certificate is revoked, or its status cannot be determined.
@@ -136,15 +136,6 @@ impl Revocations {
     /// # Cancel safety
     /// If cancelled, a fetch in progress continues and its result is cached.
     pub(crate) async fn check(
-        &self,
-        chain: Vec<CertificateDer<'static>>,
-        contents: Arc<StoreContents>,
-    ) -> Result<(), RevocationError> {
-        self.check_for(chain, Purpose::Client, contents).await
-    }
-
-    /// Checks that no certificate of a client's or a server's chain is revoked. See [`Self::check`] for the errors.
-    pub(crate) async fn check_for(
         &self,
         chain: Vec<CertificateDer<'static>>,
         purpose: Purpose,

@@ -276,7 +276,8 @@ fn a_member_whose_certificate_was_revoked_cannot_join() {
 
     let settings = member_settings(&authority)
         .line("sslQuorum", true)
-        .line("ssl.quorum.crl", true);
+        .line("ssl.quorum.crl", true)
+        .quorum_bootstrap();
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let stolen = authority.path("stolen.p12").display().to_string();
     ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", stolen));

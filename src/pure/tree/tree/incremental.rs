@@ -47,6 +47,7 @@ impl Tree {
 
     /// Returns whether a snapshot is in progress.
     #[inline]
+    #[cfg(test)]
     pub(crate) fn is_snapshotting(&self) -> bool {
         self.store.snapshot().is_some()
     }

@@ -118,7 +118,7 @@ impl Server {
     }
 
     fn end_election(&mut self) -> Vec<ElectionConnAction> {
-        self.act(|manager, now, out| manager.on_election_ended(now, out))
+        self.act(|manager, now, out| manager.on_looking(false, now, out))
     }
 
     fn after(&mut self, ms: i64) -> Vec<ElectionConnAction> {

@@ -30,7 +30,6 @@ pub(crate) const KERBEROS: &str = "kerberos";
 const DEFAULT_PRINCIPAL: &str = "zookeeper/_HOST";
 
 #[derive(Clone, Debug, Args)]
-#[expect(missing_docs, reason = "clap would show a doc comment as help text")]
 pub(crate) struct ClientArguments {
     /// Connect string: the client addresses of one or more servers, optionally followed by a chroot that all paths are
     /// relative to.

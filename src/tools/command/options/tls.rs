@@ -9,7 +9,6 @@ use tls::verify::explain_to_client;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "TLS options")]
-#[expect(missing_docs, reason = "clap would show a doc comment as help text")]
 pub(crate) struct TlsArguments {
     /// Connect with TLS, and verify servers with the CA certificates in this file (PEM, PKCS12 or JKS). The port must
     /// be a TLS port: the secureClientPort, or an admin port with HTTPS.

@@ -25,7 +25,6 @@ const STDIN: &str = "-";
 const SEND_FAILED: u8 = 1;
 
 #[derive(Debug, Args)]
-#[expect(missing_docs, reason = "clap would show a doc comment as help text")]
 pub(crate) struct Input {
     /// Data to send, one item per argument. By default, all of standard input is sent as one item.
     #[arg(value_name = "TEXT", conflicts_with_all = ["lines", "file"])]

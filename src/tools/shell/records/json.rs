@@ -147,14 +147,6 @@ impl ZnodeRecord {
         }
         json
     }
-
-    /// Parses a line of an exported file.
-    ///
-    /// # Errors
-    /// A key is unknown, repeated or has an invalid value. Ignoring it could leave a znode without its ACL or its data.
-    pub(crate) fn from_json(line: &str) -> Result<ZnodeRecord, RecordError> {
-        ExportedLine::from_json(line).map(|line| line.znode.record)
-    }
 }
 
 /// Returns the length of a line without the string after the key `data` or `base64`.
@@ -327,6 +319,10 @@ mod tests {
 
     use super::*;
 
+    fn record_of(line: &str) -> Result<ZnodeRecord, RecordError> {
+        ExportedLine::from_json(line).map(|line| line.znode.record)
+    }
+
     #[test]
     fn records_round_trip_through_json() {
         let plain = ZnodeRecord {
@@ -356,7 +352,7 @@ mod tests {
             },
         ];
         for record in records {
-            assert_eq!(ZnodeRecord::from_json(&record.to_json().to_string()), Ok(record));
+            assert_eq!(record_of(&record.to_json().to_string()), Ok(record));
         }
     }
 
@@ -370,20 +366,20 @@ mod tests {
             r#"{"path":"/a","acl":["x"]}"#,
             r#"{"path":"/"}"#,
         ] {
-            assert!(ZnodeRecord::from_json(line).is_err(), "{line}");
+            assert!(record_of(line).is_err(), "{line}");
         }
     }
 
     #[test]
     fn only_the_data_is_exempt_from_the_limit() {
         let long = r#"\"\\"#.repeat(METADATA_LEN_MAX);
-        let parse = |key: &str| ZnodeRecord::from_json(&format!(r#"{{"path":"/data","{key}":"{long}"}}"#));
+        let parse = |key: &str| record_of(&format!(r#"{{"path":"/data","{key}":"{long}"}}"#));
         assert_eq!(parse("data").unwrap().data.unwrap().len(), 2 * METADATA_LEN_MAX);
         assert_eq!(parse("kind"), Err(RecordError::TooLong));
     }
 
     #[test]
     fn only_the_path_is_required() {
-        assert!(ZnodeRecord::from_json(r#"{"path":"/a"}"#).is_ok());
+        assert!(record_of(r#"{"path":"/a"}"#).is_ok());
     }
 }

@@ -25,8 +25,6 @@ use runtime::work::slice_len;
 use shared::Shared;
 use tree::tree::Tree;
 
-pub(crate) use super::stall::Progress;
-
 use super::Conn;
 use super::pace::Pace;
 use super::shared_values::{SharedValues, Source, ValueRefs};
