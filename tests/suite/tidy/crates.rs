@@ -78,6 +78,14 @@ const PRODUCT: [(&str, &str, &[&str]); 35] = [
     ),
     ("ringkeeper", "src", &["command"]),
 ];
+/// The folders of each group of crates. A group may use only itself and the later ones.
+const GROUPS: [&[&str]; 5] = [
+    &["src/tools/"],
+    &["src/service/"],
+    &["src/library/"],
+    &["src/base/", "storage", "net", "tuning"],
+    &["src/pure/"],
+];
 /// The test support library uses no product code, so that it cannot share a bug with it.
 const SUPPORT: &str = "ringkeeper-tests";
 
@@ -172,6 +180,28 @@ fn dependencies_follow_the_arrows() {
     {
         if !member.starts_with("tests") && member != "benches" && !product_folders().any(|folder| folder == member) {
             problems.push(format!("{member} is missing from this test's table"));
+        }
+    }
+    assert_no_problems(problems);
+}
+
+#[test]
+fn a_group_uses_only_itself_and_those_below_it() {
+    let group_of = |folder: &str| {
+        let is_in = |group: &&[&str]| group.iter().any(|start| folder.starts_with(start));
+        let group = GROUPS.iter().position(is_in);
+        group.unwrap_or_else(|| panic!("{folder} is in none of the groups"))
+    };
+    let mut problems = Vec::new();
+    for folder in product_folders().filter(|folder| *folder != "src") {
+        let used = dependencies(folder);
+        for (name, other_folder, _) in PRODUCT {
+            if used.iter().any(|used| used == name) && group_of(other_folder) < group_of(folder) {
+                problems.push(format!("{folder}/Cargo.toml: {other_folder} is in a higher group"));
+            }
+        }
+        if PURE.contains(&folder) != folder.starts_with("src/pure/") {
+            problems.push(format!("{folder}: exactly the pure crates belong in src/pure"));
         }
     }
     assert_no_problems(problems);
