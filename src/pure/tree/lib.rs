@@ -23,7 +23,7 @@
 //! 4. For each of [`effects::Effects::changes`], [`watch::Watches::fire`] reports each matching watcher once per
 //!    trigger. The caller skips watchers that lack READ on the notification's ACL. It sends notifications before the
 //!    reply, and before any other reply that reflects the change. It then calls [`effects::Effects::clear`].
-//! 5. When a closeSession is applied ([`effects::Effects::closed_session`]), the caller closes the session's connection
+//! 5. When a closeSession is applied, the caller closes the session's connection
 //!    and removes the session from the tracker.
 //!
 //! # Reads

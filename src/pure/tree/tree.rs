@@ -230,11 +230,13 @@ impl Tree {
     }
 
     /// Returns the number of containers.
+    #[cfg(test)]
     pub(crate) fn container_count(&self) -> usize {
         self.store.owned().containers().len()
     }
 
     /// Returns the number of TTL nodes.
+    #[cfg(test)]
     pub(crate) fn ttl_count(&self) -> usize {
         self.store.owned().ttls().len()
     }

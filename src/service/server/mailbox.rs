@@ -359,3 +359,4 @@ mod handshakes;
 pub mod messages;
 #[cfg(test)]
 mod tests;
+mod weights;

@@ -107,6 +107,9 @@ impl ExportedLine {
     }
 
     /// Parses a line.
+    ///
+    /// # Errors
+    /// A key is unknown, repeated or has an invalid value. Ignoring it could leave a znode without its ACL or its data.
     pub(crate) fn from_json(line: &str) -> Result<ExportedLine, RecordError> {
         // A parsed token needs many times the memory of its text, so the limit is checked first.
         if line.len() > METADATA_LEN_MAX && len_without_data(line) > METADATA_LEN_MAX {
