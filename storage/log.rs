@@ -369,6 +369,10 @@ impl<D: Disk> Log<D> {
     /// # Cancel safety
     /// As [`sync`](Log::sync).
     pub async fn mark(&self) -> Result<(), SyncError> {
+        // This comes first, because no record may join the empty batch before it is written.
+        let guard = SyncGuard::begin(self);
+        self.sync_flushed().await?;
+        guard.end();
         {
             let state = &mut *self.state.borrow_mut();
             if state.failed.is_none() {
