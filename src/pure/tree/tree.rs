@@ -306,10 +306,4 @@ impl Tree {
     pub(crate) fn store_mut(&mut self) -> &mut NodeStore {
         &mut self.store
     }
-
-    /// Returns the ranges of zxids that the history has passed over.
-    #[cfg(test)]
-    pub(crate) fn gaps(&self) -> &Gaps {
-        self.history.gaps()
-    }
 }
