@@ -26,7 +26,8 @@ use user_file::durable;
 use super::data_paths::DataPaths;
 use super::identity::Identity;
 use record::LogPosition;
-pub(crate) use record::{Record, fuzz_zookeeper_files};
+pub(crate) use record::Record;
+pub use record::fuzz_zookeeper_files;
 
 const RECORD: &str = "zookeeper-files";
 const EXPORT_MARK: &str = "exported";
