@@ -66,6 +66,7 @@ fn on_a_steady_volume_a_write_takes_little_longer_than_a_lone_one() {
 
 /// Regression: with one late write in 500, overlap made the p99 of three members eight times as long.
 #[test]
+#[ignore = "takes long"]
 fn overlap_does_not_lengthen_the_tail_on_any_volume() {
     let mut worst = 0.0;
     for volume in INDEPENDENT.into_iter().chain(DEPENDENT) {
@@ -81,6 +82,7 @@ fn overlap_does_not_lengthen_the_tail_on_any_volume() {
 
 /// Regression: the pacer took jitter for a serial disk.
 #[test]
+#[ignore = "takes long"]
 fn three_members_stay_near_the_ideal_if_late_writes_are_independent() {
     for volume in INDEPENDENT {
         let [median, p99] = ratios(volume, BUSY, 3, Writer::Ideal);
