@@ -369,3 +369,9 @@ fn a_request_may_wait_anew_after_the_proxy_has_lost_its_member() {
 fn a_follower_rejoins_after_its_disk_has_stalled() {
     assert_passes(&ProxyTrial::new(Profile::Lasting, None), [2_027_010_502_773]);
 }
+
+/// The health check still waited at the member's previous address, so a session whose connection broke could not move.
+#[test]
+fn a_proxy_checks_a_member_again_that_accepts_sessions_at_a_new_address() {
+    assert_passes(&ProxyTrial::new(Profile::Crashes, None), [2_027_010_600_552]);
+}

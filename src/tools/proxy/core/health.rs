@@ -97,6 +97,8 @@ pub(crate) struct HealthCheck {
     /// The number of the last check that was asked for with [`HealthCheck::request`].
     last_requested: u64,
     started_at: Millis,
+    /// Whether the member has accepted a client's session on a connection that is newer than the last check.
+    is_overtaken: bool,
     /// When the wait for the member's answer began, or `None` if no answer is outstanding. Replacing the connection
     /// does not reset this time.
     waiting_since: Option<Millis>,
@@ -119,6 +121,7 @@ impl HealthCheck {
             last_answered: 0,
             last_requested: 0,
             started_at: now,
+            is_overtaken: false,
             waiting_since: None,
             steady_since: None,
         }
@@ -130,7 +133,7 @@ impl HealthCheck {
             Link::Closed { until } if now < until => {}
             Link::Closed { .. } => self.connect(now, out),
             Link::Open if self.is_idle() => self.sync(now, out),
-            Link::Open | Link::Handshake if now >= self.started_at.plus(RECONNECT_AFTER_MS) => self.connect(now, out),
+            Link::Open | Link::Handshake if self.seems_disconnected(timeout_ms, now) => self.connect(now, out),
             Link::Open | Link::Handshake => {}
         }
         if self.is_waiting_for(timeout_ms, now) {
@@ -175,8 +178,12 @@ impl HealthCheck {
         }
     }
 
-    /// Forgets a refusal, because the member has accepted a client's session since.
-    pub(crate) fn on_session_accepted(&mut self) {
+    /// Records that the member has accepted a client's session, for which the proxy connected at `connected_at`. An
+    /// earlier refusal is forgotten.
+    pub(crate) fn on_session_accepted(&mut self, connected_at: Millis) {
+        if connected_at >= self.started_at {
+            self.is_overtaken = true;
+        }
         if self.status == Status::Refusing {
             self.status = Status::Unknown;
         }
@@ -314,6 +321,13 @@ impl HealthCheck {
         self.last_answered == self.last_started
     }
 
+    /// Returns whether the unanswered check probably waits on a dead connection, such as one to the member's previous
+    /// address. A slow member would also delay newer connections, so an overtaken check waits only for `timeout_ms`.
+    fn seems_disconnected(&self, timeout_ms: i64, now: Millis) -> bool {
+        let is_overdue = now >= self.started_at.plus(timeout_ms);
+        (self.is_overtaken && is_overdue) || now >= self.started_at.plus(RECONNECT_AFTER_MS)
+    }
+
     /// Returns whether a check that was [requested](HealthCheck::request) has not been answered yet.
     fn has_waiting_caller(&self) -> bool {
         self.last_requested > self.last_answered
@@ -352,6 +366,7 @@ impl HealthCheck {
     fn start(&mut self, frame: Vec<u8>, now: Millis, out: &mut Vec<Output>) {
         self.last_started += 1;
         self.started_at = now;
+        self.is_overtaken = false;
         self.waiting_since.get_or_insert(now);
         out.push(Output::Send(frame));
     }

@@ -187,10 +187,11 @@ impl Pool {
         }
     }
 
-    /// Records that a member has accepted a session, so that a later close is not explained by an earlier refusal.
-    pub(in crate::core) fn on_session_accepted(&mut self, name: &str) {
+    /// Records that a member has accepted a session, for which the proxy connected at `connected_at`. An earlier
+    /// refusal then does not explain a later close, and a health check on a dead connection is soon repeated.
+    pub(in crate::core) fn on_session_accepted(&mut self, name: &str, connected_at: Millis) {
         if let Some(member) = self.member_mut(name) {
-            member.check.on_session_accepted();
+            member.check.on_session_accepted(connected_at);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use ids::Millis;
 use proto::jute::{decode, encode};
 use proto::record::{ConnectRequest, ConnectResponse, ProxyHello, ProxyWelcome};
 
@@ -18,6 +19,8 @@ pub(crate) struct Opening {
     /// Whether the client expects the read-only flag in the response.
     knows_read_only: bool,
     tried: Vec<Rc<str>>,
+    /// When the proxy began to connect to the current member.
+    connected_at: Millis,
     /// Whether the current connection started with a PROXY protocol header.
     has_client_address: bool,
     /// Whether a member has already been tried a second time, on its PROXY protocol port.
@@ -58,6 +61,7 @@ impl Session {
             last_zxid_seen: request.last_zxid_seen,
             knows_read_only: request.read_only.is_some(),
             tried: Vec::new(),
+            connected_at: cx.now,
             has_client_address: false,
             was_redirected: false,
         }));
@@ -76,6 +80,7 @@ impl Session {
         let Some(target) = self.connect(&opening.handshake, cx, is_untried) else {
             return self.close(CloseReason::NoMember, cx);
         };
+        opening.connected_at = cx.now;
         opening.has_client_address = target.proxy_protocol_port.is_some();
         opening.tried.push(target.name);
         self.phase = Phase::Opening(opening);
@@ -106,7 +111,7 @@ impl Session {
             return self.close(CloseReason::ClosedByMember, cx);
         };
 
-        cx.pool.on_session_accepted(name);
+        cx.pool.on_session_accepted(name, opening.connected_at);
         let welcome = ProxyWelcome::find(frame);
         if !opening.has_client_address {
             cx.pool.on_welcome(name, welcome);

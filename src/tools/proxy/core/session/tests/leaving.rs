@@ -25,6 +25,53 @@ fn a_refusal_from_before_a_session_was_accepted_does_not_explain_its_close() {
     assert_eq!(fixture.session.close_reason(), Some(CloseReason::ClosedByMember));
 }
 
+/// Leaves each member's health check unanswered for `ms`, on a dead connection. The members answer new connections.
+fn strand_checks(fixture: &mut Fixture, ms: i64) {
+    fixture.faults.extend(MEMBERS.map(|name| (name.into(), Fault::Frozen)));
+    fixture.advance(ms);
+    fixture.faults.clear();
+}
+
+/// Regression: the health check waited for 5 s at a member's previous address, while sessions reached the new one. A
+/// session whose connection broke in that time could not move, and its client got neither a reply nor a close.
+#[test]
+fn a_health_check_that_a_new_session_has_overtaken_is_repeated_when_it_is_overdue() {
+    let cases = [
+        ("a handshake that is not overdue yet", true, 300),
+        ("an overdue handshake", true, 1_500),
+        ("a sync that is not overdue yet", false, 300),
+        ("an overdue sync", false, 1_500),
+    ];
+    for (case, was_closed, stranded_ms) in cases {
+        let mut fixture = Fixture::new(RINGKEEPER);
+        if was_closed {
+            for name in MEMBERS {
+                fixture.pool.on_check_closed(name, fixture.now);
+            }
+        }
+        strand_checks(&mut fixture, stranded_ms);
+        fixture.replace_session();
+        fixture.open();
+
+        fixture.advance(Settings::default().check_timeout_ms);
+        assert!(fixture.pool.is_ready(), "{case}");
+        fixture.run(Session::on_member_closed);
+        let close_reason = fixture.session.close_reason();
+        assert_eq!(close_reason, Some(CloseReason::ClosedByMember), "{case}");
+    }
+}
+
+#[test]
+fn a_health_check_that_may_be_queued_after_a_session_keeps_its_connection() {
+    let mut fixture = Fixture::new(RINGKEEPER);
+    let connected_at = fixture.now;
+    strand_checks(&mut fixture, TICK_MS);
+    fixture.pool.on_session_accepted(MEMBERS[0], connected_at);
+
+    fixture.advance(2 * Settings::default().check_timeout_ms);
+    assert!(!fixture.pool.is_ready());
+}
+
 /// Regression: the member had recovered when the close arrived, so the close seemed deliberate.
 #[test]
 fn a_close_that_arrives_after_the_member_has_recovered_moves_the_session() {
