@@ -35,10 +35,10 @@ fn injected_bugs_are_detected() {
     let wrong_watch = ClientBug::Session(InjectedClientBug::WatchesTheParent);
     // Each case has the recipe, the injected bug, and a seed that is known to find it.
     let cases = [
-        (Recipe::Lock, blind_retry, 21),
+        (Recipe::Lock, blind_retry, 33),
         (Recipe::Lock, wrong_watch, 3),
-        (Recipe::Lock, ClientBug::NoFencing, 37),
-        (Recipe::Election, blind_retry, 21),
+        (Recipe::Lock, ClientBug::NoFencing, 30),
+        (Recipe::Election, blind_retry, 33),
         (Recipe::Election, wrong_watch, 3),
         (Recipe::Semaphore, blind_retry, 42),
         (Recipe::Counter, blind_retry, 3),
