@@ -445,7 +445,7 @@ pub enum ToLog {
 /// Encoded transactions stored back to back. They share one allocation, because another thread has to free it.
 #[derive(Debug, Default)]
 pub struct Entries {
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     /// Each transaction's zxid and end offset.
     ends: Vec<(Zxid, usize)>,
 }
