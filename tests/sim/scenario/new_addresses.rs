@@ -11,7 +11,16 @@ const JOIN_TIME_MAX: Micros = 3 * SECOND;
 
 /// Starts members that listen as in a pod, and whose names keep their first addresses for good.
 fn start_with_cached_addresses(seed: Seed, voters: usize) -> SimEnsemble {
-    let ensemble = SimEnsemble::start(seed, voters, Settings::with(&["quorumListenOnAllIPs=true"]));
+    start_with_observers(seed, voters, 0)
+}
+
+/// Like [`start_with_cached_addresses`], with observers after the voters.
+fn start_with_observers(seed: Seed, voters: usize, observers: usize) -> SimEnsemble {
+    let settings = Settings {
+        observers,
+        ..Settings::with(&["quorumListenOnAllIPs=true"])
+    };
+    let ensemble = SimEnsemble::start(seed, voters, settings);
     ensemble.create(0, "/before", b"");
     for node in ensemble.all() {
         ensemble.inject(Fault::CachedAddress { node });
@@ -57,6 +66,29 @@ fn a_member_with_a_new_address_can_lead() {
         // The restarted member is found by its name, and has to be told where the other is.
         let took = ensemble.wait_for("new leader", |servers| servers[0].leads && servers[1].is_serving);
         assert!(took < JOIN_TIME_MAX, "{took} µs");
+    });
+}
+
+/// Regression: the observer withheld its query until the voter had proved itself with a notification. A voter notifies
+/// an observer only in reply to a query, so both waited forever.
+#[test]
+fn an_observer_follows_a_leader_with_a_new_address() {
+    for_seeds(SEEDS, |seed| {
+        let observer = 3;
+        let mut ensemble = start_with_observers(seed, 3, 1);
+        ensemble.kill(&[0]);
+        assert_joins_from_new_address(&mut ensemble, 0);
+
+        // Only the member with the new address has this write, so it becomes the leader.
+        ensemble.kill(&[1]);
+        ensemble.create(0, "/acknowledged", b"");
+        ensemble.kill(&[2]);
+        ensemble.spawn(&[1]);
+        ensemble.wait_for("new leader", |servers| servers[0].leads && servers[1].is_serving);
+
+        let took = ensemble.wait_until_serving(&[observer]);
+        assert!(took < JOIN_TIME_MAX, "{took} µs");
+        ensemble.create(observer, "/after", b"");
     });
 }
 

@@ -375,3 +375,9 @@ fn a_follower_rejoins_after_its_disk_has_stalled() {
 fn a_proxy_checks_a_member_again_that_accepts_sessions_at_a_new_address() {
     assert_passes(&ProxyTrial::new(Profile::Crashes, None), [2_027_010_600_552]);
 }
+
+/// An observer and the leader each waited for the other's notification, on a connection that was never replaced.
+#[test]
+fn an_observer_rejoins_under_a_leader_that_it_has_dialled_through_a_hint() {
+    assert_passes(&KeeperTrial::new(Profile::Partitions, None), [2_027_010_600_945]);
+}

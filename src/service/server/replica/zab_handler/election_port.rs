@@ -399,10 +399,10 @@ impl ElectionPort {
         if let Some(connection) = self.connections.get_mut(&SocketId::from_u64(conn.0))
             && connection.route.is_some_and(Route::awaits_proof)
         {
-            // Without any bytes, a peer with optional authentication would wait a second for a login.
-            if connection.withheld.replace(notification).is_none() {
-                self.send(member, conn, encode_placeholder);
-            }
+            // Each write must send something, because the manager waits for its end before it writes again. Without
+            // any bytes, a peer with optional authentication would also wait a second for a login.
+            connection.withheld = Some(notification);
+            self.send(member, conn, encode_placeholder);
             return;
         }
         let neighbours = Neighbours {
