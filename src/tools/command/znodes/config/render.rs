@@ -297,7 +297,7 @@ impl Render {
 
     /// Runs the shell command `check` on the new content in `staged`. Fails unless it exits with 0 before any signal.
     async fn run_check(&self, job: &mut Job<'_>, check: &str, staged: &Path) -> Result<(), CommandError> {
-        let shell = ["sh", "-c", check].map(str::to_owned);
+        let shell = ["sh", "-c", check].map(OsString::from);
         let input = CommandInput {
             input: Some(Vec::new()),
             variables: vec![(STAGED_FILE, staged.display().to_string())],
