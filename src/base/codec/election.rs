@@ -29,7 +29,7 @@ const NO_SID: i64 = i64::MAX;
 /// configuration in such a notification before it discards it.
 const HEARTBEAT_STATE: i32 = 0x524b_4842;
 
-/// The state of a placeholder, which no receiver knows.
+/// The state of a placeholder. ZooKeeper and Ringkeeper up to 0.5.0 do not know it, and ignore the message.
 const PLACEHOLDER_STATE: i32 = -1;
 /// The last format of notifications that has no configuration.
 const VERSION_WITHOUT_CONFIG: i32 = 1;
@@ -173,7 +173,13 @@ pub fn encode_with_neighbours(notification: &Notification, neighbours: &Neighbou
     wire::encode_notification(&wire, out);
 }
 
-/// Appends a notification that every receiver ignores. It has no configuration, which ZooKeeper could adopt regardless.
+/// Returns whether `wire` is a placeholder, whose sender waits for a notification.
+pub fn is_placeholder(wire: &wire::Notification<'_>) -> bool {
+    wire.state == PLACEHOLDER_STATE
+}
+
+/// Appends a placeholder, which asks for a notification and has no vote. It has no configuration either, because
+/// ZooKeeper could adopt that although it ignores the rest.
 pub fn encode_placeholder(out: &mut Vec<u8>) {
     let wire = wire::Notification {
         state: PLACEHOLDER_STATE,

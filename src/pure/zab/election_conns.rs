@@ -262,6 +262,11 @@ impl ElectionConnManager {
         self.peers.get(&sid).is_some_and(|peer| peer.hangups >= HANGUPS_MAX)
     }
 
+    /// Returns whether a notification was written to `sid`. If so, each new connection to it starts with one.
+    pub fn has_notified(&self, sid: Sid) -> bool {
+        self.peers.get(&sid).is_some_and(|peer| peer.last_sent.is_some())
+    }
+
     /// Called when the dial to `sid` has produced a writable connection.
     pub fn on_dialled(&mut self, sid: Sid, conn: ElectionConnId, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid).filter(|peer| peer.is_dialling) else {

@@ -84,6 +84,18 @@ impl Election {
         self.check_invariants();
     }
 
+    /// Notifies a server that withholds its own notification until it has received one. The reply is the one that it
+    /// would get for a query. While this server is looking, a voter needs none, because an election notifies all voters.
+    pub(crate) fn on_proof_request(&mut self, from: Sid, now: Millis, out: &mut Vec<ElectionAction>) {
+        if self.electorate.is_voter(from) {
+            if self.state != PeerState::Looking {
+                self.send(from, self.current_vote, self.current_round, out);
+            }
+        } else if self.non_voter_replies.try_acquire(now) {
+            self.send(from, self.current_vote, self.round, out);
+        }
+    }
+
     /// Returns whether the sender has another ensemble's data, or other data than this server was just restored to.
     pub fn is_foreign(&self, notification: &Notification) -> bool {
         self.epochs.is_unrelated_to(notification) || self.holds.is_foreign_to(notification.holds)

@@ -14,6 +14,7 @@ use super::foreign_data::restored_late;
 use super::joining::JoinCheck;
 use super::mode::PeerMode;
 use crate::config::EnsembleConfig;
+use crate::election::ElectionAction;
 use crate::leader::{Priority, ProgressSource, StepAside};
 use crate::message::{Hello, LinkId, Packet};
 use crate::origin::HeldData;
@@ -446,7 +447,9 @@ impl Peer {
             leader.on_looking(from);
         }
 
-        self.pass_to_election(from, notification, now, out);
+        let mut actions = Vec::new();
+        self.election.on_notification(from, notification, now, &mut actions);
+        self.run_unless_resigned(actions, now, out);
 
         if self.is_looking() && self.member.electorate().is_voter(from) {
             self.candidate
@@ -455,6 +458,13 @@ impl Peer {
         self.update_minority(now, out);
         self.update_grace(now, out);
         self.after_input(now, out);
+    }
+
+    /// Handles the request of another server for a notification, which proves that it has reached this member.
+    pub fn on_proof_request(&mut self, from: Sid, now: Millis, out: &mut Outbox) {
+        let mut actions = Vec::new();
+        self.election.on_proof_request(from, now, &mut actions);
+        self.run_unless_resigned(actions, now, out);
     }
 
     /// Records whether the election port of `sid` is reachable.
@@ -467,20 +477,16 @@ impl Peer {
         self.after_input(now, out);
     }
 
-    /// Lets the election count or answer a notification.
-    fn pass_to_election(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
-        let mut actions = Vec::new();
-        self.election.on_notification(from, notification, now, &mut actions);
-
+    /// Runs the election's response to a message, unless this member has just resigned.
+    fn run_unless_resigned(&mut self, actions: Vec<ElectionAction>, now: Millis, out: &mut Outbox) {
+        // The election state of such a member still says that it leads until the next election starts, and a reply would
+        // report this. If its disk stalls, that election is delayed, and the others would keep joining this member
+        // instead of electing another leader.
         let has_just_resigned =
             matches!(self.mode, PeerMode::Settling(_)) && self.election.state() == PeerState::Leading;
-        if has_just_resigned {
-            // This member has resigned, but its election state still says that it leads until the next election starts.
-            // Drop the reply that would report this. If this member's disk stalls, that election is delayed, and the
-            // others would keep joining this member instead of electing another leader.
-            actions.clear();
+        if !has_just_resigned {
+            self.run_election_actions(actions, now, out);
         }
-        self.run_election_actions(actions, now, out);
     }
 
     /// Handles another member's report about its data.

@@ -22,8 +22,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use codec::election::{
-    Neighbours, encode_placeholder, encode_with_neighbours, is_token, to_heartbeat, to_introduction, to_neighbours,
-    to_notification,
+    Neighbours, encode_placeholder, encode_with_neighbours, is_placeholder, is_token, to_heartbeat, to_introduction,
+    to_neighbours, to_notification,
 };
 use ids::{Epoch, Millis, Sid};
 use proto::election::{Initial, InitialError, decode_notification, split_initial};
@@ -500,6 +500,14 @@ impl ElectionPort {
         }
     }
 
+    /// Gives `from` the proof that it waits for, unless the connection has already carried a notification.
+    fn on_placeholder(&mut self, member: &mut Member, conn: ElectionConnId, from: Sid) {
+        self.manager.on_heard(conn);
+        if !self.manager.has_notified(from) {
+            member.input(|peer, clock, out| peer.on_proof_request(from, clock, out));
+        }
+    }
+
     fn on_frame(&mut self, member: &mut Member, socket: SocketId, body: &[u8]) -> Received {
         let conn = conn_of(socket);
         let Some(from) = self.manager.sid_of(conn) else {
@@ -512,6 +520,11 @@ impl ElectionPort {
                 return Received::Other;
             }
             return Received::Heartbeat { from, term, stall };
+        }
+
+        if wire.as_ref().is_some_and(is_placeholder) {
+            self.on_placeholder(member, conn, from);
+            return Received::Other;
         }
 
         let Some(notification) = wire.as_ref().and_then(to_notification) else {

@@ -7,6 +7,9 @@
 //! Invariant: a peer that was reached through a hint neither gets nor supplies a vote until it has proved itself.
 //! ZooKeeper and Ringkeeper up to 0.4.0 send no id, and a server without data could belong to any ensemble, so only DNS
 //! leads to them.
+//!
+//! Until the proof, the peer gets placeholders instead of notifications. It replies to one if it has sent nothing yet,
+//! because a voter notifies an observer only on request.
 
 use std::net::IpAddr;
 
