@@ -146,8 +146,10 @@ fn the_unit_may_write_the_audit_log() {
 fn no_unit_is_written_for_files_in_a_temporary_directory() {
     let (folder, zoo_cfg) = folder_with_zoo_cfg();
     let target = folder.path().join("profile");
-    let assert_not_written = |words: &[&str], zoo_cfg: &Path| {
-        let refused = tune(&[words, &["--write", target.to_str().unwrap()]].concat(), zoo_cfg);
+    let lasting = fs::read_to_string(&zoo_cfg).unwrap() + "audit.enable=true\n";
+    let assert_not_written = |zoo_cfg: &Path, text: &str| {
+        fs::write(zoo_cfg, text).unwrap();
+        let refused = tune(&["--write", target.to_str().unwrap()], zoo_cfg);
         assert_exit(&refused, exit_code::DATA_DIRECTORY, "use a lasting directory");
         assert!(!target.exists());
     };
@@ -161,14 +163,10 @@ fn no_unit_is_written_for_files_in_a_temporary_directory() {
         symlink(temporary.path(), &link).unwrap();
         for dir in [temporary.path(), link.as_path()] {
             for key in ["dataDir", "dataLogDir", "ringkeeper.audit.file"] {
-                let setting = format!("-D{key}={}/new", dir.display());
-                assert_not_written(&["-Dzookeeper.audit.enable=true", &setting], &zoo_cfg);
+                assert_not_written(&zoo_cfg, &format!("{lasting}{key}={}/new\n", dir.display()));
             }
         }
-
-        let copy = temporary.path().join("zoo.cfg");
-        fs::copy(&zoo_cfg, &copy).unwrap();
-        assert_not_written(&[], &copy);
+        assert_not_written(&temporary.path().join("zoo.cfg"), &lasting);
     }
 }
 
