@@ -193,15 +193,19 @@ fn create_private(session: &mut Session, path: &str, scheme: &str, id: &str) {
     session.call(opcode::CREATE, &request.done()).expect("the path is free");
 }
 
+/// Sends a request as the page's script does, and returns the response.
+fn post_from_page(browser: &mut Browser, route: &str, body: &Value) -> Value {
+    let headers = json!({ "content-type": "application/json", "ringkeeper-page": "1" });
+    let request = json!({ "method": "POST", "headers": headers, "body": body.to_string() });
+    browser.value(&format!("fetch({route:?}, {request}).then((answer) => answer.json())"))
+}
+
 /// Makes the page's script request a change as `user`. Returns the problem that the server reports, or null.
 fn change_as(browser: &mut Browser, user: &str, path: &str, change: &Value) -> Value {
-    let node = browser.value(&format!("ask('node', {{ path: {path:?}, user: {user:?} }})"));
+    let node = post_from_page(browser, "/page/node", &json!({ "path": path, "user": user }));
     let czxid = node["stat"]["czxid"].as_str().unwrap_or_default();
-    let body = json!({ "path": path, "czxid": czxid, "user": user, "what": change }).to_string();
-    let headers = json!({ "content-type": "application/json", "ringkeeper-page": "1" });
-    let request = json!({ "method": "POST", "headers": headers, "body": body });
-    let script = format!("fetch('/page/change', {request}).then((answer) => answer.json())");
-    browser.value(&script)["problem"].clone()
+    let body = json!({ "path": path, "czxid": czxid, "user": user, "what": change });
+    post_from_page(browser, "/page/change", &body)["problem"].clone()
 }
 
 #[track_caller]
