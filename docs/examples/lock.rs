@@ -5,7 +5,7 @@ use ringkeeper_client::{Client, ClientError, Config, CreateMode};
 use ringkeeper_recipe::{Lock, Mode};
 
 /// Records one billing run, while no other client does.
-pub(crate) async fn bill_customers(servers: &str) -> Result<(), ClientError> {
+pub async fn bill_customers(servers: &str) -> Result<(), ClientError> {
     let client = Client::connect(Config::new(servers)?).await?;
     let lock = Lock::new(&client, "/billing/lock", Mode::Exclusive, "billing on host-1");
     let guard = lock.lock().await?;

@@ -9,11 +9,7 @@ use ringkeeper_recipe::view::Depth;
 use ringkeeper_recipe::{Cache, Election, Lock, Mode, services};
 
 /// Runs one instance. `publish` writes a price to the database, together with a fencing token.
-pub(crate) async fn serve(
-    client: &Client,
-    host: &str,
-    publish: impl AsyncFn(&[u8], i64),
-) -> Result<Infallible, ClientError> {
+pub async fn serve(client: &Client, host: &str, publish: impl AsyncFn(&[u8], i64)) -> Result<Infallible, ClientError> {
     let settings = Cache::start(client, "/config/shop", Depth::All).await?;
     let instance = Instance {
         address: Some(host.to_owned()),

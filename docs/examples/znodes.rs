@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringkeeper_client::{Client, ClientError, Code, Config, CreateMode, WatchEvent, WatchScope};
 
 /// Takes one order from its creation to its shipment.
-pub(crate) async fn znodes(servers: &str) -> Result<(), ClientError> {
+pub async fn znodes(servers: &str) -> Result<(), ClientError> {
     let config = Config::new(&format!("{servers}/shop"))?.session_timeout(Duration::from_secs(30));
     let client = Client::connect(config).await?;
     client.ensure("/orders", CreateMode::Persistent).await?;

@@ -14,6 +14,11 @@
 //! [`start`] creates the threads, and [`executor`] runs the roles and their tasks on them. No role depends on either.
 //! [`monitor`] lets the simulator observe this code.
 
+#![allow(
+    rustdoc::private_intra_doc_links,
+    reason = "these comments are for readers of the source"
+)]
+
 pub mod executor;
 pub mod frontend;
 pub mod link;

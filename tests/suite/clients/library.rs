@@ -4,6 +4,7 @@ mod barriers;
 mod cache;
 mod client_api;
 mod closing;
+#[expect(unreachable_pub, reason = "the manual shows this file")]
 #[path = "../../../docs/examples/lock.rs"]
 mod lock_example;
 mod locks;
@@ -13,8 +14,10 @@ mod recovery;
 mod relative_paths;
 mod roots;
 mod service;
+#[expect(unreachable_pub, reason = "the manual shows this file")]
 #[path = "../../../docs/examples/service.rs"]
 mod service_example;
+#[expect(unreachable_pub, reason = "the manual shows this file")]
 #[path = "../../../docs/examples/znodes.rs"]
 mod znodes_example;
 

@@ -19,6 +19,7 @@ pub struct NoResponse {
 }
 
 impl NoResponse {
+    /// Creates the error for a request to `address`.
     pub(super) fn new(address: &str, cause: RequestError) -> NoResponse {
         NoResponse {
             address: address.to_owned(),
