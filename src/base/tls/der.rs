@@ -1,5 +1,7 @@
 //! Minimal DER support, without a schema: tags, lengths and contents.
 
+use x509_parser::asn1_rs::{FromBer as _, Header, Length, ToDer as _};
+
 /// The tag of an `INTEGER`.
 pub(super) const INTEGER: u8 = 2;
 /// The tag of an `OCTET STRING`.
@@ -8,24 +10,14 @@ pub(super) const OCTETS: u8 = 4;
 pub(super) const SEQUENCE: u8 = 0x30;
 /// The tag bit of an element that contains other elements.
 pub(super) const CONSTRUCTED: u8 = 0x20;
-/// If this bit is set in the first length byte, the other bits are the number of length bytes that follow.
-const LONG_FORM: u8 = 0x80;
 /// The maximum nesting depth. A certificate inside an OCSP response adds eight levels to the response's own.
 const DEPTH_MAX: usize = 32;
 
 /// Returns the contents of the first element of `der`, and the bytes after it. Returns `None` if the element is
-/// truncated.
+/// truncated, or does not state its length.
 pub(super) fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
-    // After the tag comes either a length below 0x80, or 0x80 plus the number of length bytes that follow.
-    let (len, rest) = match der {
-        [_, len @ ..=0x7f, rest @ ..] => (usize::from(*len), rest),
-        [_, 0x81, len, rest @ ..] => (usize::from(*len), rest),
-        [_, 0x82, high, low, rest @ ..] => (usize::from(u16::from_be_bytes([*high, *low])), rest),
-        [_, 0x83, a, b, c, rest @ ..] => (u32::from_be_bytes([0, *a, *b, *c]) as usize, rest),
-        [_, 0x84, a, b, c, d, rest @ ..] => (u32::from_be_bytes([*a, *b, *c, *d]) as usize, rest),
-        _ => return None,
-    };
-    rest.split_at_checked(len)
+    let (rest, header) = Header::from_ber(der).ok()?;
+    rest.split_at_checked(header.length().definite().ok()?)
 }
 
 /// Returns whether every element has its declared length and none is nested deeper than [`DEPTH_MAX`]. This guards
@@ -51,15 +43,8 @@ pub(super) fn is_whole(der: &[u8]) -> bool {
 pub(super) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let contents = parts.concat();
     let mut der = vec![tag];
-    if contents.len() < usize::from(LONG_FORM) {
-        der.push(contents.len() as u8);
-    } else {
-        let len = contents.len().to_be_bytes();
-        let leading_zeros = len.iter().take_while(|byte| **byte == 0).count();
-        let len = &len[leading_zeros..];
-        der.push(LONG_FORM | len.len() as u8);
-        der.extend_from_slice(len);
-    }
+    let written = Length::Definite(contents.len()).write_der_header(&mut der);
+    written.expect("a vector accepts every write");
     der.extend(contents);
     der
 }
