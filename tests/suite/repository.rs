@@ -3,5 +3,8 @@
 mod doc_examples;
 mod packages;
 mod readme;
+#[expect(dead_code, reason = "it only has to compile")]
+#[path = "../testdata/released-names.rs"]
+mod released_names;
 mod test_scripts;
 mod test_startup;

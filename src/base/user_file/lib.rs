@@ -116,9 +116,10 @@ impl<'a> Decoded<'a> {
     }
 
     /// Returns whether `part` of the text was decoded from valid bytes. Only a file without any invalid bytes may
-    /// contain U+FFFD itself.
+    /// contain U+FFFD itself. Text has no NUL, whereas UTF-16 without a mark has many.
     fn is_valid(&self, part: &str) -> bool {
-        !self.has_invalid_bytes || !part.contains(char::REPLACEMENT_CHARACTER)
+        let has_replaced_bytes = self.has_invalid_bytes && part.contains(char::REPLACEMENT_CHARACTER);
+        !has_replaced_bytes && !part.contains('\0')
     }
 }
 
@@ -164,6 +165,16 @@ mod tests {
         for mut bytes in as_utf16(TEXT) {
             bytes.push(b'x');
             assert_eq!(text(&bytes), Err(EncodingError { line: 3 }));
+        }
+    }
+
+    /// Regression: such a file is valid UTF-8, and gave a value or a password with a NUL after each character.
+    #[test]
+    fn utf16_without_a_mark_is_refused() {
+        for bytes in as_utf16("a=1\n") {
+            let unmarked = &bytes[2..];
+            assert_eq!(text(unmarked), Err(EncodingError { line: 1 }));
+            assert!(properties::parse(unmarked).is_err());
         }
     }
 

@@ -406,7 +406,7 @@ mod tests {
             '\t' => "\\t".to_owned(),
             '\u{c}' => "\\f".to_owned(),
             ' ' | '=' | ':' | '#' | '!' | '\\' => format!("\\{c}"),
-            c if c.is_ascii() => c.to_string(),
+            c if c.is_ascii() && c != '\0' => c.to_string(),
             c => c
                 .encode_utf16(&mut [0; 2])
                 .iter()

@@ -1,4 +1,4 @@
-//! The subcommands that use znodes: `cli`, which starts the shell of the `cli` crate, and one for each recipe.
+//! The subcommands that use znodes: `cli`, which starts the crate `shell`, and one for each recipe.
 //!
 //! `input` and `line_stream` read the items and values that the recipes send. `change` names what their `watch`
 //! subcommands print, and `json` adds data to their JSON output.

@@ -48,8 +48,6 @@ pub(super) enum FormatError {
     Encoding(#[from] EncodingError),
     #[error("expected exactly one line, as in digest:user:password")]
     LineCount,
-    #[error("the line contains a NUL byte; remove it")]
-    Nul,
     #[error("the line starts or ends with white space; remove it")]
     WhiteSpace,
 }
@@ -180,9 +178,6 @@ fn parse_file(bytes: &[u8]) -> Result<Auth, FormatError> {
         return Err(FormatError::LineCount);
     };
 
-    if line.contains('\0') {
-        return Err(FormatError::Nul);
-    }
     if line != line.trim() {
         return Err(FormatError::WhiteSpace);
     }
