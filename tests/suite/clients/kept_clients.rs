@@ -9,6 +9,7 @@ use std::fs;
 
 use support::ensemble::{Ensemble, Mode, Settings};
 use support::server::Kind;
+use support::wire::ANY_VERSION;
 
 use self::libraries::{Libraries, Programs};
 use crate::under_test;
@@ -55,6 +56,11 @@ fn recover(ensemble: &mut Ensemble, killed: usize, member: usize, clients: &mut 
 
 /// Kills `leader`, restarts it after the election, and returns its successor.
 fn replace_leader(ensemble: &mut Ensemble, leader: usize) -> usize {
+    // A member that joins an idle ZooKeeper leader late gets a snapshot with the new epoch's zxid, and would win every
+    // time. A write gives all members the same zxid.
+    let written = ensemble.session(leader).set("/", b"", ANY_VERSION);
+    written.expect("the leader serves");
+
     ensemble.kill(leader);
     ensemble.wait_for_leader();
     ensemble.restart(leader);

@@ -213,11 +213,18 @@ fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
     scripts.stdout(prepare);
 
     let subscribe = "topic subscribe /t --from first --count 1";
-    for words in ["queue pop /q", subscribe, "group list /g", "elect /e --show"] {
+    // A listing escapes its fields in a pipe too.
+    let (raw, escaped) = ("a\x1b[2Jb", r"a\x1b[2Jb");
+    for (words, in_pipe) in [
+        ("queue pop /q", raw),
+        (subscribe, raw),
+        ("group list /g", escaped),
+        ("elect /e --show", escaped),
+    ] {
         let screen = scripts.stdout(&format!("SHELL=/bin/sh script -qec '$RK {words}' /dev/null"));
-        assert!(screen.contains(r"a\x1b[2Jb"), "{words}: {screen:?}");
+        assert!(screen.contains(escaped), "{words}: {screen:?}");
         assert!(!screen.contains("\x1b[2J"), "{words}: {screen:?}");
-        assert!(scripts.stdout(&format!("$RK {words}")).contains("a\x1b[2Jb"), "{words}");
+        assert!(scripts.stdout(&format!("$RK {words}")).contains(in_pipe), "{words}");
     }
 }
 
