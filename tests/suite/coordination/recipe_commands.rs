@@ -214,7 +214,8 @@ fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
 
     let subscribe = "topic subscribe /t --from first --count 1";
     // A listing escapes its fields in a pipe too.
-    let (raw, escaped) = ("a\x1b[2Jb", r"a\x1b[2Jb");
+    let escaped = r"a\x1b[2Jb";
+    let raw = "a\x1b[2Jb";
     for (words, in_pipe) in [
         ("queue pop /q", raw),
         (subscribe, raw),
