@@ -77,6 +77,7 @@ mod options;
 pub mod owner;
 pub mod path;
 mod path_cursor;
+mod path_prefix;
 pub mod request;
 pub mod stat;
 pub mod txn;

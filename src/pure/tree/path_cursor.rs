@@ -51,7 +51,6 @@ impl PathCursor {
             self.path.push('/');
             self.path.push_str(slab[id].name());
         } else {
-            self.path.clear();
             write_path(slab, id, &mut self.path);
         }
         self.id = id;

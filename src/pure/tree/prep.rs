@@ -331,7 +331,7 @@ fn prepare_node_op(
 /// Closes a session and deletes its ephemerals, including those not yet applied.
 fn close_session(pending: &mut PendingState, tree: &Tree, cx: &PrepContext<'_>) -> TxnOp {
     let session = cx.session.to_i64();
-    let in_tree = tree.ephemerals_of(cx.session, "");
+    let in_tree = tree.ephemerals_of(cx.session);
     let in_overlay = pending.overlay().owned_by(session).map(String::from);
     let mut paths: Vec<Box<str>> = in_tree.chain(in_overlay).map(String::into_boxed_str).collect();
     paths.sort_unstable();

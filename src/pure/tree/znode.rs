@@ -109,6 +109,12 @@ impl Slab {
         let first = unless_none(self[parent].first_child());
         core::iter::successors(first, move |&child| unless_none(self[child].next))
     }
+
+    /// Returns the node `id` and its ancestors, from the bottom up and without the root.
+    pub(crate) fn lineage(&self, id: NodeId) -> impl Iterator<Item = &Node> {
+        let unless_root = move |id: NodeId| (id != ROOT).then(|| &self[id]);
+        core::iter::successors(unless_root(id), move |node| unless_root(node.parent))
+    }
 }
 
 impl Default for Node {
@@ -367,27 +373,18 @@ fn new_block(name: &[u8], data: &[u8]) -> Box<[u8]> {
     block.into_boxed_slice()
 }
 
-/// Appends the path of `id`, which may be the root's.
+/// Replaces `out` with the path of `id`, which may be the root's. It allocates only if `out` is too small.
 pub(crate) fn write_path(slab: &Slab, id: NodeId, out: &mut String) {
-    if id == ROOT {
-        out.push('/');
-        return;
+    let mut end: usize = slab.lineage(id).map(|node| 1 + node.name_len()).sum();
+    let mut bytes = core::mem::take(out).into_bytes();
+    bytes.clear();
+    bytes.resize(end.max(1), b'/');
+    for node in slab.lineage(id) {
+        let start = end - node.name_len();
+        bytes[start..end].copy_from_slice(node.name_bytes());
+        end = start - 1;
     }
-    write_components(slab, id, out);
-}
-
-fn write_components(slab: &Slab, id: NodeId, out: &mut String) {
-    // Iterate instead of recursing: a 1 MiB path can have half a million components.
-    let mut ids: Vec<NodeId> = Vec::new();
-    let mut at = id;
-    while at != ROOT {
-        ids.push(at);
-        at = slab[at].parent;
-    }
-    for &id in ids.iter().rev() {
-        out.push('/');
-        out.push_str(slab[id].name());
-    }
+    *out = String::from_utf8(bytes).expect("the names were copied from a str");
 }
 
 #[cfg(test)]

@@ -442,28 +442,10 @@ fn stat_reports_only_sessions_as_owners() {
     );
 
     // The nodes are also listed and counted by their kind.
-    let ephemerals = |prefix: &str| server.tree.ephemerals_of(server.session, prefix).collect::<Vec<_>>();
-    assert_eq!(ephemerals("/"), ["/e"]);
-    assert_eq!(ephemerals("/e"), ["/e"]);
-    assert!(ephemerals("/x").is_empty());
+    assert_eq!(server.tree.ephemerals_of(server.session).collect::<Vec<_>>(), ["/e"]);
     assert_eq!(server.tree.ephemeral_count(), 1);
     assert_eq!(server.tree.container_count(), 1);
     assert_eq!(server.tree.ttl_count(), 1);
-}
-
-#[test]
-fn a_prefix_that_java_trims_to_nothing_or_the_root_means_all() {
-    let mut server = Server::new();
-    server.ok(&create_with("/e", mode::EPHEMERAL));
-    let count = |prefix| server.tree.ephemerals_with_prefix(server.session, prefix).count();
-
-    for all in [None, Some(""), Some(" \t"), Some("/"), Some("\u{1}/\u{1f}"), Some("/e")] {
-        assert_eq!(count(all), 1, "{all:?}");
-    }
-
-    for none in [Some("\u{a0}"), Some("/\u{3000}"), Some(" /e"), Some("/x")] {
-        assert_eq!(count(none), 0, "{none:?}");
-    }
 }
 
 #[test]

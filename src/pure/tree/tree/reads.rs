@@ -11,6 +11,8 @@ use crate::acl::{Acl, Identity, perms};
 use crate::code::Code;
 use crate::node_hashes::NodeHashes;
 use crate::node_ref::NodeRef;
+use crate::path_cursor::PathCursor;
+use crate::path_prefix::PathPrefix;
 use crate::prefetch;
 use crate::read_view::ReadView;
 use crate::scheme::Schemes;
@@ -94,21 +96,30 @@ impl Tree {
         Some(if path.is_empty() { count + 1 } else { count })
     }
 
-    /// Returns the result of getEphemerals. A null, blank or "/" prefix matches all. As in Java's `String.trim`, blank
-    /// includes control characters but not non-ASCII spaces.
-    pub fn ephemerals_with_prefix(&self, session: SessionId, prefix: Option<&str>) -> impl Iterator<Item = String> {
+    /// Calls `visit` with each path in the result of getEphemerals. The prefix is compared as a string, not by
+    /// component. A null, blank or "/" prefix matches all. As in Java's `String.trim`, blank includes control characters
+    /// but not non-ASCII spaces.
+    pub fn visit_ephemerals(&self, session: SessionId, prefix: Option<&str>, mut visit: impl FnMut(&str)) {
         let prefix = prefix.unwrap_or_default();
         let trimmed = prefix.trim_matches(|character| character <= ' ');
         let matches_all = matches!(trimmed, "" | "/");
-        self.ephemerals_of(session, if matches_all { "" } else { prefix })
+        let nodes = self.store.nodes();
+        let Some(mut prefix) = PathPrefix::new(nodes, if matches_all { "/" } else { prefix }) else {
+            return;
+        };
+
+        let mut cursor = PathCursor::default();
+        for id in self.store.owned().of_session(session) {
+            if prefix.matches(id) {
+                visit(cursor.move_to(nodes.slab(), id));
+            }
+        }
     }
 
-    /// Returns the paths of the ephemerals of `session` that start with `prefix` (compared as strings, not by
-    /// component).
-    pub fn ephemerals_of(&self, session: SessionId, prefix: &str) -> impl Iterator<Item = String> {
+    /// Returns the paths of the ephemerals of `session`.
+    pub fn ephemerals_of(&self, session: SessionId) -> impl Iterator<Item = String> {
         let ids = self.store.owned().of_session(session);
-        let paths = ids.map(|id| self.store.nodes().path_of(id));
-        paths.filter(move |node_path| node_path.starts_with(prefix))
+        ids.map(|id| self.store.nodes().path_of(id))
     }
 
     /// Returns how many ephemerals `session` has, in the units of [`PrepSettings::ephemerals_max`].

@@ -27,7 +27,7 @@ use proto::opcode::OpCode;
 use proto::record::{
     AddWatchRequest, CheckWatchesRequest, ChildPage, ClientInfo, ErrorResponse, ExistsRequest, GetAclRequest,
     GetAllChildrenNumberRequest, GetAllChildrenNumberResponse, GetChildrenRequest, GetDataRequest, GetDataResponse,
-    GetEphemeralsRequest, GetEphemeralsResponse, RemoveWatchesRequest, SyncRequest, WhoAmIResponse,
+    GetEphemeralsRequest, RemoveWatchesRequest, SyncRequest, WhoAmIResponse,
 };
 use runtime::work;
 use tree::Data;
@@ -270,10 +270,18 @@ impl Reading<'_> {
     fn get_ephemerals(&self, request: &GetEphemeralsRequest<'_>, frame: &mut ReplyFrame<'_>) {
         let tree = self.view.tree;
         let session = self.conn.session();
-        let paths = tree.ephemerals_with_prefix(session, request.prefix_path.as_deref());
-        let ephemerals = paths.map(Cow::Owned).collect();
         work::charge(tree.weighted_ephemerals_of(session));
-        GetEphemeralsResponse { ephemerals }.encode(&mut frame.writer());
+
+        // The record is a list of strings, whose count is known only at the end.
+        let mut writer = frame.writer();
+        let count_at = writer.position();
+        let mut count = 0;
+        writer.i32(count);
+        tree.visit_ephemerals(session, request.prefix_path.as_deref(), |path| {
+            writer.string(Some(path));
+            count += 1;
+        });
+        writer.patch_i32(count_at, count);
     }
 
     fn add_watch(&mut self, request: &AddWatchRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {

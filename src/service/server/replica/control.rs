@@ -411,9 +411,8 @@ fn close_session(
     }
 
     let tree = requests.db.tree().borrow();
-    let any_prefix = "";
-    let ephemeral_count = tree.ephemerals_of(session, any_prefix).count();
-    let ephemerals = envelope.fit(tree.ephemerals_of(session, any_prefix)).collect();
+    let ephemeral_count = tree.ephemerals_of(session).count();
+    let ephemerals = envelope.fit(tree.ephemerals_of(session)).collect();
     drop(tree);
     work::charge(ephemeral_count as u64);
     if !is_dry_run {

@@ -118,8 +118,7 @@ impl Auditor {
             return;
         };
         let tree = context.tree.borrow();
-        let any_prefix = "";
-        for path in tree.ephemerals_of(session, any_prefix) {
+        for path in tree.ephemerals_of(session) {
             let event = AuditEvent {
                 session: Some(session),
                 user: &OWN_USER,

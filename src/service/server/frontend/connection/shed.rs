@@ -65,8 +65,7 @@ fn is_in_group(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
 /// New and pinned connections are spared too.
 fn is_movable(tree: &Tree, conn: &Conn, now: Now) -> bool {
     let is_global = tree.has_session(conn.session());
-    let any_prefix = "";
-    let owns_ephemerals = tree.ephemerals_of(conn.session(), any_prefix).next().is_some();
+    let owns_ephemerals = tree.ephemerals_of(conn.session()).next().is_some();
     let age_ms = now.wall.to_i64().abs_diff(conn.stats().established.to_i64());
     let is_new = age_ms < MOVABLE_AGE_MIN_MS;
     let survives = is_global && conn.timeout_ms() >= MOVABLE_TIMEOUT_MIN_MS;
