@@ -38,6 +38,7 @@ pub mod peers;
 pub mod proxied;
 pub mod proxy;
 pub mod random;
+pub mod round_trips;
 pub mod sandbox;
 pub mod scenario;
 pub mod server;

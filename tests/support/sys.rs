@@ -1,10 +1,11 @@
-//! The harness's unsafe code: a probe for io_uring, and changes to a process that has not reached `main` yet.
+//! The harness's unsafe code: a probe for io_uring, CPU clocks, and changes to a process that has not reached `main` yet.
 
 #![allow(unsafe_code, reason = "the harness keeps its unsafe code here")]
 
 use std::ffi::c_int;
 use std::mem::MaybeUninit;
 use std::path::Path;
+use std::time::Duration;
 use std::{env, io, ptr};
 
 use rustix::io_uring::{io_uring_params, io_uring_setup};
@@ -99,4 +100,39 @@ pub(crate) fn set_up_ring() -> io::Result<()> {
     // SAFETY: without flags, the parameters contain no descriptor or address that the kernel would use.
     let ring = unsafe { io_uring_setup(1, &mut parameters) };
     ring.map(drop).map_err(io::Error::from)
+}
+
+/// Returns the CPU time of a running process, including its threads that have ended. It is exact while they all sleep.
+///
+/// # Errors
+/// If the process does not exist.
+pub fn cpu_time(process_id: u32) -> io::Result<Duration> {
+    let mut clock = 0;
+    // SAFETY: the call only writes to `clock`.
+    let error = unsafe { libc::clock_getcpuclockid(process_id.cast_signed(), &raw mut clock) };
+    if error != 0 {
+        return Err(io::Error::from_raw_os_error(error));
+    }
+
+    let mut time = MaybeUninit::<libc::timespec>::zeroed();
+    // SAFETY: the call only writes to `time`, for which all zeros are valid too.
+    let (result, time) = unsafe { (libc::clock_gettime(clock, time.as_mut_ptr()), time.assume_init()) };
+    if result != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(Duration::from_secs(time.tv_sec.unsigned_abs()) + Duration::from_nanos(time.tv_nsec.unsigned_abs()))
+}
+
+/// Returns the CPU time of all child processes that this process has waited for.
+pub fn children_cpu_time() -> Duration {
+    let mut usage = MaybeUninit::<libc::rusage>::zeroed();
+    // SAFETY: the call only writes to `usage`, for which all zeros are valid too.
+    let usage = unsafe {
+        libc::getrusage(libc::RUSAGE_CHILDREN, usage.as_mut_ptr());
+        usage.assume_init()
+    };
+    let duration = |time: libc::timeval| {
+        Duration::from_secs(time.tv_sec.unsigned_abs()) + Duration::from_micros(time.tv_usec.unsigned_abs())
+    };
+    duration(usage.ru_utime) + duration(usage.ru_stime)
 }
