@@ -183,6 +183,17 @@ impl Core {
             || self.unsent.iter().any(|unsent| sets_other_watch(&unsent.request))
     }
 
+    /// Returns whether the session has any watch.
+    pub(crate) fn has_watches(&self) -> bool {
+        !self.watches.is_empty()
+    }
+
+    /// Returns the length of the request `id`, if it is the newest one in flight.
+    pub(crate) fn newest_len(&self, id: RequestId) -> Option<usize> {
+        let newest = &self.sent.back()?.request;
+        (newest.id == Some(id)).then_some(newest.len as usize)
+    }
+
     /// Returns the session id, or `None` if there is no session.
     pub fn session(&self) -> Option<i64> {
         self.established.map(|session| session.id)

@@ -11,6 +11,7 @@ mod attempts;
 mod backoff;
 mod driver;
 mod events;
+mod pending_reply;
 mod session;
 mod state_log;
 mod states;
@@ -29,7 +30,7 @@ use tree::code::Code;
 
 use crate::chroot::Chroot;
 use crate::connect_string::Address;
-use crate::core::{Core, Failure, Reply, RequestId, SessionConfig, State};
+use crate::core::{Core, Failure, Reply, SessionConfig, State};
 use crate::error::{ClientError, NO_PATH};
 use crate::path;
 use crate::retry::RetryPolicy;
@@ -38,14 +39,15 @@ use crate::transport::Tls;
 pub use attempts::Attempts;
 pub(crate) use driver::Tasks;
 pub use events::Events;
-use session::{Answer, Shared};
+pub(crate) use pending_reply::PendingReply;
+use session::Shared;
 pub use states::States;
 
 /// How long `close` waits for the server's reply.
 const CLOSE_TIMEOUT_MS: i64 = 1_000;
-/// The most requests that one [`request_all`](Client::request_all) keeps in flight, which leaves room for other
-/// callers.
-const PIPELINE_MAX: usize = 200;
+/// The most requests that one pipeline or one [`request_all`](Client::request_all) keeps in flight, which leaves room
+/// for other callers.
+pub(crate) const PIPELINE_MAX: usize = 200;
 
 /// A handle to a session. It is `Send`, `Sync` and cheap to clone, and its futures run on any executor.
 ///
@@ -280,7 +282,7 @@ impl Client {
     /// Like [`request`](Client::request), and sends `suffix` after the request's record.
     pub(crate) async fn request_with(&self, request: &Request<'_>, suffix: &[u8]) -> Result<Reply, Failure> {
         loop {
-            let answer = self.submit(request, suffix).await.wait().await;
+            let answer = self.submit(request, suffix).await.wait(self).await;
             // Only a bug that the simulator injects sends the request again.
             let injected_bug = self.shared.lock().injected_bug;
             if !injected_bug.is_some_and(|bug| bug.repeats(&answer)) {
@@ -299,16 +301,16 @@ impl Client {
             .shared
             .when_there_is_room(|session| session.try_submit_control(request))
             .await;
-        let mut pending = PendingReply {
-            client: self,
-            submitted: Ok(submitted),
-        };
-        let reply = pending.wait().await.map_err(|failure| self.error(failure, NO_PATH))?;
+        let mut pending = PendingReply::new(self, Ok(submitted));
+        let reply = pending
+            .wait(self)
+            .await
+            .map_err(|failure| self.error(failure, NO_PATH))?;
         let undecodable = |_| ClientError::refused(Code::MarshallingError.to_i32(), NO_PATH);
         proto::jute::decode(&reply.record).map_err(undecodable)
     }
 
-    /// Pipelines several requests and waits for all replies.
+    /// Pipelines several reads and waits for all replies. Writes need a [`Pipeline`](crate::internal::Pipeline).
     ///
     /// # Cancel safety
     /// The same as [`request`](Client::request), for each request.
@@ -322,47 +324,20 @@ impl Client {
         requests: &[Request<'_>],
         suffix: &[u8],
     ) -> Vec<Result<Reply, Failure>> {
-        let mut pending: Vec<PendingReply<'_>> = Vec::with_capacity(requests.len());
+        let mut pending: Vec<PendingReply> = Vec::with_capacity(requests.len());
         let mut answers = Vec::with_capacity(requests.len());
         for request in requests {
             // When the window is full, wait for the oldest reply.
             if pending.len() - answers.len() == PIPELINE_MAX {
-                answers.push(pending[answers.len()].wait().await);
+                answers.push(pending[answers.len()].wait(self).await);
             }
             pending.push(self.submit(request, suffix).await);
         }
 
         for reply in &mut pending[answers.len()..] {
-            answers.push(reply.wait().await);
+            answers.push(reply.wait(self).await);
         }
         answers
-    }
-
-    /// Passes a request to the core once that has room for it.
-    async fn submit(&self, request: &Request<'_>, suffix: &[u8]) -> PendingReply<'_> {
-        if path::is_invalid_in(request) {
-            return PendingReply {
-                client: self,
-                submitted: Err(Failure::Code(Code::BadArguments.to_i32())),
-            };
-        }
-
-        let request = self.chroot.apply(request);
-        let submitted = self.shared.when_there_is_room(|session| match self.bound_session {
-            Some(bound) if session.core.session() != Some(bound) => Some(Err(Failure::SessionLost)),
-            _ => session.try_submit(&request, suffix).map(Ok),
-        });
-
-        // The connect timeout also applies to the wait for room in the queue, because handles without a timeout can
-        // keep the queue full for a whole outage.
-        let unreachable = async {
-            self.until_unreachable().await;
-            Err(Failure::ConnectionLoss)
-        };
-        PendingReply {
-            client: self,
-            submitted: future::or(submitted, unreachable).await,
-        }
     }
 
     /// Sends a request that extends the lease, and drops its reply. See [`Core::probe`].
@@ -384,6 +359,11 @@ impl Client {
     /// session is alive: see [`Client::lease_until`].
     pub fn lives_until(&self) -> Option<Millis> {
         self.shared.lock().core.lives_until()
+    }
+
+    /// Returns whether the session has any watch.
+    pub fn has_watches(&self) -> bool {
+        self.shared.lock().core.has_watches()
     }
 
     /// Returns 64 random bits from the client's seeded generator.
@@ -408,46 +388,6 @@ pub(crate) fn millis(duration: Duration) -> i64 {
 
     let ms = duration.as_nanos().div_ceil(NANOS_PER_MS);
     i64::try_from(ms).unwrap_or(MAX).min(MAX)
-}
-
-/// A submitted request whose caller waits for the reply. Dropping it cancels the request.
-struct PendingReply<'c> {
-    client: &'c Client,
-    /// The request's id, and the channel for its reply. It is an error if the request could not be submitted. After the
-    /// request has completed or was cancelled, it is a placeholder error, so that `drop` cancels nothing.
-    submitted: Result<(RequestId, oneshot::Receiver<Answer>), Failure>,
-}
-
-impl PendingReply<'_> {
-    /// Waits for the reply. Cancels the request if the handle's connect timeout passes first.
-    async fn wait(&mut self) -> Result<Reply, Failure> {
-        let (_id, receiver) = self.submitted.as_mut().map_err(|failure| *failure)?;
-        let answered = async { receiver.await.ok() };
-        let unreachable = async {
-            self.client.until_unreachable().await;
-            None
-        };
-        let Some(reply) = future::or(answered, unreachable).await else {
-            self.cancel();
-            return Err(Failure::ConnectionLoss);
-        };
-
-        // The request has completed, so there is nothing left for `drop` to cancel.
-        self.submitted = Err(Failure::SessionLost);
-        reply
-    }
-
-    fn cancel(&mut self) {
-        if let Ok((id, _)) = std::mem::replace(&mut self.submitted, Err(Failure::SessionLost)) {
-            self.client.shared.update(|session| session.forget(id));
-        }
-    }
-}
-
-impl Drop for PendingReply<'_> {
-    fn drop(&mut self) {
-        self.cancel();
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub use crate::handle::Attempts;
 pub use crate::injected_bug::InjectedClientBug;
 pub use crate::kinds::StatAndKind;
 pub use crate::pages::Page;
+pub use crate::pipeline::{Pipeline, WriteFailure, Written};
 pub use crate::servers::Servers;
 pub use crate::wrong_port::{Diagnosis, Port, diagnose};
 pub use crate::znodes::{MultiError, decoded, delete, set};

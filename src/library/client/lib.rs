@@ -28,6 +28,7 @@ mod kinds;
 pub mod members;
 mod pages;
 pub mod path;
+mod pipeline;
 mod recursive_delete;
 mod retry;
 mod roster;

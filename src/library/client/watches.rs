@@ -101,6 +101,11 @@ impl Watches {
         self.by_kind.entry(kind).or_default().remove(path);
     }
 
+    /// Returns whether no path has a watch.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_kind.values().all(BTreeSet::is_empty)
+    }
+
     /// Returns whether `path` has a watch of a kind that is not in `kinds`.
     pub(crate) fn has_other(&self, kinds: &[WatchKind], path: &str) -> bool {
         self.by_kind

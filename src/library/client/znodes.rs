@@ -106,6 +106,17 @@ pub fn decoded<'a, T: Record<'a>>(record: &'a [u8], path: &str) -> Result<T, Cli
     decode(record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), path))
 }
 
+/// Rejects a multi that has an invalid path.
+pub(crate) fn check_paths(ops: &[MultiOp<'_>]) -> Result<(), MultiError> {
+    match ops.iter().position(is_invalid_in_op) {
+        Some(op) => Err(MultiError::Refused {
+            op,
+            code: Code::BadArguments.to_i32(),
+        }),
+        None => Ok(()),
+    }
+}
+
 /// Returns the error of a failed multi, which is in its results and not in its header.
 fn check_results(results: &[MultiResult<'_>]) -> Result<(), MultiError> {
     for (op, result) in results.iter().enumerate() {
@@ -277,25 +288,22 @@ impl Client {
     /// See [`MultiError`].
     #[doc(hidden)]
     pub async fn multi(&self, ops: Vec<MultiOp<'_>>) -> Result<(Vec<OpOutcome>, i64), MultiError> {
-        if let Some(op) = ops.iter().position(is_invalid_in_op) {
-            return Err(MultiError::Refused {
-                op,
-                code: Code::BadArguments.to_i32(),
-            });
+        check_paths(&ops)?;
+        match self.request(&Request::Multi(MultiRequest { ops })).await {
+            Ok(reply) => Ok((self.multi_outcomes(&reply)?, reply.zxid)),
+            // An error of the whole request is attributed to its first operation.
+            Err(Failure::Code(code)) => Err(MultiError::Refused { op: 0, code }),
+            Err(Failure::ConnectionLoss) => Err(MultiError::ConnectionLoss),
+            Err(Failure::SessionLost) => Err(MultiError::SessionLost),
         }
+    }
 
-        // An error of the whole request is attributed to its first operation.
+    /// Decodes the reply to a multi, and records the znode that it has created.
+    pub(crate) fn multi_outcomes(&self, reply: &Reply) -> Result<Vec<OpOutcome>, MultiError> {
         let undecodable = MultiError::Refused {
             op: 0,
             code: Code::MarshallingError.to_i32(),
         };
-        let reply = match self.request(&Request::Multi(MultiRequest { ops })).await {
-            Ok(reply) => reply,
-            Err(Failure::Code(code)) => return Err(MultiError::Refused { op: 0, code }),
-            Err(Failure::ConnectionLoss) => return Err(MultiError::ConnectionLoss),
-            Err(Failure::SessionLost) => return Err(MultiError::SessionLost),
-        };
-
         let response: MultiResponse<'_> = decode(&reply.record).map_err(|_| undecodable)?;
         check_results(&response.results)?;
 
@@ -304,7 +312,7 @@ impl Client {
         if let Some(OpOutcome::Created(path)) = last_created {
             self.note_created(path);
         }
-        Ok((outcomes, reply.zxid))
+        Ok(outcomes)
     }
 
     fn outcome_of(&self, result: &MultiResult<'_>) -> OpOutcome {
