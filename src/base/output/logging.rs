@@ -13,6 +13,7 @@
 //!
 //! Log files and rotation are left to whatever starts the process.
 
+pub mod audit;
 mod journal;
 mod lines;
 pub mod log_throttle;
@@ -40,9 +41,6 @@ use throttle::{LineEdit, ThrottleLayer};
 
 /// Commands report connection problems in their own words, so the client libraries log only if the filter names them.
 const QUIET_LIBRARIES: &str = "ringkeeper_client=off,ringkeeper_recipe=off";
-
-/// The target of audit lines. It is the name of ZooKeeper's audit logger, which existing log filters look for.
-pub const AUDIT_TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 
 /// The queue of lines for standard error.
 static LINES: LineQueue = LineQueue::new();
@@ -159,6 +157,7 @@ impl MakeWriter<'_> for LineWriters {
             level: Level::INFO,
             rename: None,
             edit: None,
+            audit_format: None,
         }
     }
 
@@ -175,6 +174,7 @@ impl MakeWriter<'_> for LineWriters {
             level: *metadata.level(),
             rename,
             edit: LineEdit::take(metadata, self.0),
+            audit_format: (module == audit::TARGET).then_some(self.0),
         }
     }
 }
@@ -184,6 +184,8 @@ struct LineWriter {
     level: Level,
     rename: Option<TargetRename>,
     edit: Option<LineEdit>,
+    /// The line's format, if it is an audit line.
+    audit_format: Option<Format>,
 }
 
 /// Replaces the module path in a formatted line with the target that users know.
@@ -202,6 +204,9 @@ impl Write for LineWriter {
             text = edit.apply(&text).into();
         }
         push(self.level, text.as_bytes());
+        if let Some(format) = self.audit_format {
+            audit::on_formatted(text.into_owned(), format);
+        }
         Ok(line.len())
     }
 

@@ -6,7 +6,8 @@
 //! Invariant: one line is one event. Control characters in client-supplied values are escaped, so a client cannot forge
 //! a line. A file receives only whole lines, and the lines of a batch are written before its replies are sent.
 
-use std::fmt::Write as _;
+mod format;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -15,15 +16,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use config::Audit;
-use ids::{Millis, SessionId};
-use jiff::Timestamp;
-use output::logging::AUDIT_TARGET;
+use ids::SessionId;
+use output::logging;
 use runtime::clock::Now;
 use status::host;
-use time_format::dates;
+use tracing::Level;
 
-/// [`AUDIT_TARGET`] as abbreviated by the pattern in ZooKeeper's logback.xml.
-const LOGGER_SHORT: &str = "o.a.z.a.Slf4jAuditLogger";
+use format::Formatter;
+pub use format::LastText;
+
+/// A batch of this size is written at once. The end of a session can add a line for each of its ephemerals.
+const BATCH_MAX_BYTES: usize = 64 << 10;
 
 /// The user that the server runs as. Looked up once, so that a frontend never has to read the user database.
 pub static OWN_USER: LazyLock<String> = LazyLock::new(|| host::user().name.clone());
@@ -66,135 +69,81 @@ pub struct AuditEvent<'e> {
     pub outcome: AuditOutcome,
 }
 
-impl AuditEvent<'_> {
-    /// Returns the names and values of the fields that the event has, in ZooKeeper's order.
-    fn fields(&self, target: Option<&str>) -> impl Iterator<Item = (&'static str, String)> {
-        let session = self.session.map(|session| format!("0x{:x}", session.to_i64()));
-        let outcome = match self.outcome {
-            AuditOutcome::Success => "success",
-            AuditOutcome::Failure => "failure",
-            AuditOutcome::Invoked => "invoked",
-            AuditOutcome::Unknown => "unknown",
-        };
-        let all = [
-            ("session", session),
-            ("user", Some(self.user.to_owned())),
-            ("ip", self.ip.map(str::to_owned)),
-            ("operation", Some(self.operation.to_owned())),
-            ("znode", self.znode.map(str::to_owned)),
-            ("znode_type", self.znode_type.map(str::to_owned)),
-            ("acl", self.acl.map(str::to_owned)),
-            ("target", target.map(str::to_owned)),
-            ("result", Some(outcome.to_owned())),
-        ];
-        all.into_iter().filter_map(|(name, value)| Some((name, value?)))
-    }
-
-    /// Formats the fields as tab-separated `name=value` pairs.
-    fn text(&self, target: Option<&str>) -> String {
-        let mut text = String::new();
-        for (name, value) in self.fields(target) {
-            if !text.is_empty() {
-                text.push('\t');
-            }
-            text.push_str(name);
-            text.push('=');
-            push_escaped(&mut text, &value);
-        }
-        text
-    }
-
-    fn level(&self) -> &'static str {
-        if self.outcome == AuditOutcome::Failure {
-            "ERROR"
-        } else {
-            "INFO"
-        }
-    }
-
-    fn json(&self, target: Option<&str>, now: Millis) -> String {
-        let time = match Timestamp::from_millisecond(now.to_i64()) {
-            Ok(time) => time.to_string(),
-            Err(_) => String::new(),
-        };
-        let mut object = serde_json::Map::new();
-        object.insert("time".to_owned(), time.into());
-        object.insert("level".to_owned(), self.level().into());
-        for (name, value) in self.fields(target) {
-            object.insert(name.to_owned(), value.into());
-        }
-        serde_json::Value::Object(object).to_string()
-    }
-
-    /// Formats the event as text or JSON, with a trailing newline.
-    fn line(&self, target: Option<&str>, settings: &Audit, now: Millis) -> String {
-        if settings.is_json {
-            return self.json(target, now) + "\n";
-        }
-        format!(
-            "{} {} {LOGGER_SHORT}: {}\n",
-            dates::log_date(now.to_i64()),
-            self.level(),
-            self.text(target)
-        )
-    }
-}
-
-/// Appends `value`, with escapes for all characters that could end a field or a line.
-fn push_escaped(text: &mut String, value: &str) {
-    for character in value.chars() {
-        // Some programs treat the Unicode separators as line breaks too.
-        if character.is_control() || matches!(character, '\u{2028}' | '\u{2029}') {
-            // Writing into a String cannot fail.
-            let _ = write!(text, "\\u{:04x}", u32::from(character));
-        } else {
-            text.push(character);
+impl AuditOutcome {
+    fn level(self) -> Level {
+        match self {
+            AuditOutcome::Failure => Level::ERROR,
+            AuditOutcome::Success | AuditOutcome::Invoked | AuditOutcome::Unknown => Level::INFO,
         }
     }
 }
 
-/// Lines buffered for the audit file.
+/// Lines that are not written yet. They all have the same destination.
 #[derive(Debug, Default)]
-pub struct AuditBatch(String);
+pub struct AuditBatch {
+    lines: String,
+    destination: Destination,
+    formatter: Formatter,
+}
+
+/// Where a line is written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Destination {
+    #[default]
+    File,
+    ServerLog(Level),
+}
 
 impl AuditBatch {
-    /// Adds a line. If no audit file is configured, the line goes to the server's log immediately.
+    /// Adds a line. It is written at the latest by the next call of [`write`](AuditBatch::write).
     pub fn add(&mut self, settings: &Audit, event: &AuditEvent<'_>) {
         self.add_with_target(settings, event, None);
     }
 
     /// Like [`add`](AuditBatch::add), with the member or session that the operation acts on.
     pub fn add_with_target(&mut self, settings: &Audit, event: &AuditEvent<'_>, target: Option<&str>) {
-        if settings.file.is_some() {
-            self.0 += &event.line(target, settings, Now::read().wall);
-            return;
-        }
-        let line = if settings.is_json {
-            event.json(target, Now::read().wall)
-        } else {
-            event.text(target)
+        let destination = match settings.file {
+            Some(_) => Destination::File,
+            None => Destination::ServerLog(event.outcome.level()),
         };
-        match event.outcome {
-            AuditOutcome::Failure => tracing::error!(target: AUDIT_TARGET, "{line}"),
-            AuditOutcome::Success | AuditOutcome::Invoked | AuditOutcome::Unknown => {
-                tracing::info!(target: AUDIT_TARGET, "{line}");
-            }
+        if destination != self.destination || self.lines.len() >= BATCH_MAX_BYTES {
+            self.write();
+            self.destination = destination;
         }
+
+        let lines = &mut self.lines;
+        if settings.is_json {
+            self.formatter.push_json(event, target, Now::read().wall, lines);
+        } else {
+            // The server's log adds a header of its own.
+            if destination == Destination::File {
+                self.formatter.push_header(event, Now::read().wall, lines);
+            }
+            self.formatter.push_text(event, target, lines);
+        }
+        lines.push('\n');
     }
 
-    /// Writes the buffered lines to the audit file.
+    /// Writes the lines to the audit file, or queues them for the server's log.
     pub fn write(&mut self) {
-        if self.0.is_empty() {
+        if self.lines.is_empty() {
             return;
         }
-        let mut file = FILE.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((file, _)) = file.as_mut()
-            && let Err(error) = file.write_all(self.0.as_bytes())
-        {
-            let lines = self.0.matches('\n').count();
-            tracing::error!(lines, "cannot write the audit log: {error}");
+        match self.destination {
+            Destination::File => write_to_file(&self.lines),
+            Destination::ServerLog(level) => logging::audit::log_lines(level, &self.lines),
         }
-        self.0.clear();
+        self.lines.clear();
+    }
+}
+
+fn write_to_file(lines: &str) {
+    let mut file = FILE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((file, _)) = file.as_mut()
+        && let Err(error) = file.write_all(lines.as_bytes())
+    {
+        let lines = lines.matches('\n').count();
+        tracing::error!(lines, "cannot write the audit log: {error}");
     }
 }
 
@@ -253,49 +202,4 @@ pub fn record_server_event(settings: &Audit, operation: &'static str, outcome: A
     let mut batch = AuditBatch::default();
     batch.add(settings, &event);
     batch.write();
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn event(path: &str) -> AuditEvent<'_> {
-        AuditEvent {
-            session: Some(SessionId::new(0x1000)),
-            user: "bob,127.0.0.1",
-            ip: Some("127.0.0.1"),
-            operation: "create",
-            znode: Some(path),
-            znode_type: Some("persistent"),
-            acl: None,
-            outcome: AuditOutcome::Failure,
-        }
-    }
-
-    #[test]
-    fn a_client_cannot_forge_a_line() {
-        let text = event("/a\nsession=0x0\tuser=root\u{2028}\u{85}").text(None);
-        assert_eq!(
-            text,
-            "session=0x1000\tuser=bob,127.0.0.1\tip=127.0.0.1\toperation=create\t\
-             znode=/a\\u000asession=0x0\\u0009user=root\\u2028\\u0085\tznode_type=persistent\tresult=failure"
-        );
-    }
-
-    #[test]
-    fn a_line_is_json_if_configured() {
-        let settings = Audit {
-            file: None,
-            is_json: true,
-            lists_digests: true,
-        };
-
-        let line = event("/a\n").line(None, &settings, Millis::new(0));
-
-        let value: serde_json::Value = serde_json::from_str(&line).unwrap();
-        assert_eq!(value["znode"], "/a\n");
-        assert_eq!(value["level"], "ERROR");
-        assert_eq!(value["session"], "0x1000");
-        assert_eq!(line.matches('\n').count(), 1);
-    }
 }

@@ -184,3 +184,55 @@ fn a_file_can_be_rotated() {
     assert!(before_rotation[1].contains("user=127.0.0.1\t"), "{before_rotation:?}");
     assert_eq!(operations(&after_rotation), ["create", "serverStop"]);
 }
+
+/// Returns the number of the server's system calls that have written to a file or a pipe.
+fn write_calls(server: &Server) -> usize {
+    let io = fs::read_to_string(format!("/proc/{}/io", server.process_id().expect("it runs"))).expect("it runs");
+    let calls = io.lines().find_map(|line| line.strip_prefix("syscw: "));
+    calls.and_then(|calls| calls.parse().ok()).expect("the kernel counts")
+}
+
+/// Regression: in the server's log, each line was formatted and written by itself, which tripled the cost of a write.
+#[test]
+fn the_lines_of_a_turn_share_system_calls_and_have_the_format_of_the_log() {
+    const LINES: usize = 2000;
+    for format in ["text", "json"] {
+        let settings = settings(&under_test()).environment("RINGKEEPER_LOG_FORMAT", format);
+        let server = Server::start(&under_test(), settings);
+        let mut session = Session::open(server.address());
+        let mut paths: Vec<String> = (0..LINES).map(|number| format!("/\"a\\{number}")).collect();
+        paths[LINES / 2].push('\u{e9}');
+        let create = |path: &String| (opcode::CREATE, record::create(path, b"", PERSISTENT));
+
+        let calls_before = write_calls(&server);
+        let multi = wire::multi(paths.iter().map(create));
+        assert!(session.call(opcode::MULTI, &multi).is_ok());
+        until("all lines are written", || {
+            let log = server.log();
+            log.ends_with('\n') && log.matches("operation=create").count() == LINES
+        });
+        let calls = write_calls(&server) - calls_before;
+        assert!(calls < LINES / 2, "{calls} calls");
+
+        let log = server.log();
+        let lines = log.lines().filter(|line| line.contains("operation=create"));
+        for (line, path) in lines.zip(&paths) {
+            let message = message_of(line, format);
+            assert!(message.starts_with("session=0x"), "{line}");
+            let end = format!("\tznode={path}\tznode_type=persistent\tresult=success");
+            assert!(message.ends_with(&end), "{line}");
+        }
+    }
+}
+
+/// Checks the level and the target of an audit line in the server's log, and returns its message.
+fn message_of(line: &str, format: &str) -> String {
+    if format == "text" {
+        let (_time, message) = line.split_once(&format!(" INFO {LOGGER}: ")).expect("it has a header");
+        return message.to_owned();
+    }
+    let object: serde_json::Value = serde_json::from_str(line).expect("it is JSON");
+    assert_eq!(object["level"], "INFO");
+    assert_eq!(object["target"], LOGGER);
+    object["message"].as_str().expect("it is a string").to_owned()
+}

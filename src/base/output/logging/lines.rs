@@ -10,11 +10,10 @@
 //! standard error is not taken, so other writers are not blocked.
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Duration;
+use std::{io, iter, thread};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -26,7 +25,7 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 /// How long an exiting process waits for a stalled reader.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How many bytes a pipe that is ready for writing takes without blocking.
+/// How many bytes a pipe takes in one piece, and without blocking if it is ready for writing.
 const PIPE_BUF: usize = 4096;
 
 /// The queue of lines to be written.
@@ -75,8 +74,8 @@ impl LineQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a line, which must end with a newline.
-    pub(crate) fn push(&'static self, line: &[u8]) {
+    /// Queues one or more lines, which must end with a newline.
+    pub(crate) fn push(&'static self, lines: &[u8]) {
         let mut state = self.state();
         if !state.has_writer {
             // If the thread cannot start, the next line tries again.
@@ -85,18 +84,23 @@ impl LineQueue {
             state.has_writer = writer.spawn(move || self.run_writer(is_torn)).is_ok();
         }
         if !state.has_writer {
-            if write_line(line, &mut state.is_torn, write_if_ready).is_err() {
-                self.dropped.fetch_add(1, Ordering::Relaxed);
-            }
+            let lost = write_lines(lines, &mut state.is_torn, write_if_ready);
+            self.dropped.fetch_add(lost, Ordering::Relaxed);
             return;
         }
-        if state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
+        if state.waiting_bytes + lines.len() > WAITING_BYTES_MAX {
+            self.dropped.fetch_add(count_lines(lines), Ordering::Relaxed);
             return;
         }
-        state.waiting_bytes += line.len();
-        state.waiting.push_back(line.into());
-        self.filled.notify_one();
+
+        // A notification is a system call, and only a writer that has run out of lines needs one.
+        let is_writer_asleep = !state.is_writing && state.waiting.is_empty();
+        state.waiting_bytes += lines.len();
+        state.waiting.push_back(lines.into());
+        drop(state);
+        if is_writer_asleep {
+            self.filled.notify_one();
+        }
     }
 
     /// Waits until all lines are written, for at most [`FLUSH_TIMEOUT`].
@@ -110,12 +114,9 @@ impl LineQueue {
     fn run_writer(&self, mut is_torn: bool) {
         let mut reported = 0;
         loop {
-            let lines = self.take();
             let mut lost = 0;
-            for line in &lines {
-                if write_line(line, &mut is_torn, write).is_err() {
-                    lost += 1;
-                }
+            for lines in self.take() {
+                lost += write_lines(&lines, &mut is_torn, write);
             }
 
             let dropped = self.dropped.fetch_add(lost, Ordering::Relaxed) + lost;
@@ -155,18 +156,47 @@ fn report_lost(lost: u64) {
     );
 }
 
-/// Writes a whole line with `write`. If the previous line was only partly written, a newline is written first.
-fn write_line(line: &[u8], is_torn: &mut bool, write: fn(&[u8]) -> Result<usize, Errno>) -> Result<(), Errno> {
+/// Writes `lines` with `write`, and returns how many of them were lost.
+fn write_lines(lines: &[u8], is_torn: &mut bool, write: fn(&[u8]) -> Result<usize, Errno>) -> u64 {
+    let mut lost = 0;
+    for piece in pieces(lines) {
+        if write_piece(piece, is_torn, write).is_err() {
+            lost += count_lines(piece);
+        }
+    }
+    lost
+}
+
+/// Divides `lines` into pieces of whole lines. Only a single line can be longer than [`PIPE_BUF`], so another process
+/// that shares the pipe cannot write into the middle of a shorter one.
+fn pieces(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
+    iter::from_fn(move || {
+        let is_newline = |byte: &u8| *byte == b'\n';
+        let fitting = &lines[..lines.len().min(PIPE_BUF)];
+        let last = fitting.iter().rposition(is_newline);
+        let last = last.or_else(|| lines.iter().position(is_newline));
+        let (piece, rest) = lines.split_at(last.map_or(lines.len(), |at| at + 1));
+        lines = rest;
+        (!piece.is_empty()).then_some(piece)
+    })
+}
+
+fn count_lines(lines: &[u8]) -> u64 {
+    lines.iter().filter(|byte| **byte == b'\n').count() as u64
+}
+
+/// Writes a whole piece with `write`. If the previous one was only partly written, a newline is written first.
+fn write_piece(piece: &[u8], is_torn: &mut bool, write: fn(&[u8]) -> Result<usize, Errno>) -> Result<(), Errno> {
     if *is_torn {
         write(b"\n")?;
         *is_torn = false;
     }
-    let mut remaining = line;
+    let mut remaining = piece;
     while !remaining.is_empty() {
         match write(remaining) {
             Ok(written) => remaining = &remaining[written..],
             Err(error) => {
-                *is_torn = remaining.len() < line.len();
+                *is_torn = remaining.len() < piece.len();
                 return Err(error);
             }
         }
@@ -194,5 +224,18 @@ fn write(bytes: &[u8]) -> Result<usize, Errno> {
             Err(Errno::AGAIN) => _ = poll(&mut [PollFd::new(&target, PollFlags::OUT)], None),
             result => return result,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piece_has_whole_lines_and_fits_into_a_pipe_unless_it_is_one_line() {
+        let line = |len: usize| "x".repeat(len - 1) + "\n";
+        let lines = line(1000).repeat(5) + &line(5000) + &line(10);
+        let lens: Vec<usize> = pieces(lines.as_bytes()).map(<[u8]>::len).collect();
+        assert_eq!(lens, [4000, 1000, 5000, 10]);
     }
 }

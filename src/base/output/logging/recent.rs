@@ -75,7 +75,7 @@ impl<S: Subscriber> Layer<S> for RecentLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let level = *event.metadata().level();
         // More severe levels compare as smaller.
-        if level > Level::WARN || event.metadata().target() == super::AUDIT_TARGET {
+        if level > Level::WARN || event.metadata().target() == super::audit::TARGET {
             return;
         }
         let mut text = Text::default();

@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn the_audit_log_and_lines_that_the_operator_asks_for_are_not_throttled() {
         for module in [
-            crate::logging::AUDIT_TARGET,
+            crate::logging::audit::TARGET,
             "ringkeeper_process::dump",
             "ringkeeper_process::reload",
         ] {

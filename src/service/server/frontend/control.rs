@@ -140,7 +140,8 @@ fn audit_control(
     let Some((operation, target)) = describe_change(request) else {
         return;
     };
-    let user = user_names(&identities(caller), audit, &settings.schemes);
+    let identities = identities(caller);
+    let user = user_names(&identities, audit, &settings.schemes);
     let event = AuditEvent {
         session: Some(SessionId::new(caller.session)),
         user: &user,

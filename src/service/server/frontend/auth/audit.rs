@@ -3,17 +3,18 @@
 //! A write is remembered when it is forwarded to the replica. It is logged when it is committed or rejected, even if
 //! its client has disconnected meanwhile. Memory is bounded by the number of writes outstanding at the replica.
 
-use std::collections::HashMap;
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ahash::HashMap;
 use bytes::Bytes;
 use config::Audit;
 use ids::SessionId;
 use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use proto::record as wire;
-use security::audit::{AuditBatch, AuditEvent, AuditOutcome, OWN_USER};
+use security::audit::{AuditBatch, AuditEvent, AuditOutcome, LastText, OWN_USER};
 use status::report::java_address;
 use tree::acl::{AclEntry, Identity, letters};
 use tree::apply::OpResult;
@@ -30,7 +31,7 @@ use crate::mailbox::messages::{ConnId, Write};
 struct PendingWrite {
     session: SessionId,
     identities: Arc<[Identity]>,
-    ip: String,
+    ip: IpAddr,
     op: OpCode,
     extension: Option<KeeperOp>,
     body: Bytes,
@@ -43,6 +44,7 @@ pub(crate) struct Auditor {
     pending: HashMap<(ConnId, u32), PendingWrite>,
     /// The audit lines that this turn has produced, and that are not written yet.
     pub(crate) batch: AuditBatch,
+    last_ip: LastText<IpAddr>,
 }
 
 impl Auditor {
@@ -67,7 +69,7 @@ impl Auditor {
         let pending = PendingWrite {
             session: write.session,
             identities: Arc::clone(&write.identities),
-            ip: java_address(ip),
+            ip,
             op: write.op,
             extension: write.extension,
             body: write.body.clone(),
@@ -93,6 +95,7 @@ impl Auditor {
         };
 
         let users = user_names(&write.identities, audit, &settings.schemes);
+        let ip = self.last_ip.get(write.ip, java_address);
         let executed = match applied {
             Some((txn, result)) if is_success(result) => Some(&txn.op),
             _ => None,
@@ -101,9 +104,9 @@ impl Auditor {
             let event = AuditEvent {
                 session: Some(write.session),
                 user: &users,
-                ip: Some(&write.ip),
+                ip: Some(ip),
                 operation: fields.operation,
-                znode: fields.path.as_deref(),
+                znode: fields.path,
                 znode_type: fields.node_type,
                 acl: fields.acl.as_deref(),
                 outcome,
@@ -151,25 +154,25 @@ fn node_type(kind: CreateKind, flags: i32) -> &'static str {
 }
 
 /// The fields of an audit line that describe the request.
-struct AuditFields {
+struct AuditFields<'r> {
     operation: &'static str,
-    path: Option<String>,
+    path: Option<&'r str>,
     node_type: Option<&'static str>,
     acl: Option<String>,
 }
 
-impl AuditFields {
-    fn new(operation: &'static str, path: Option<&str>) -> AuditFields {
+impl<'r> AuditFields<'r> {
+    fn new(operation: &'static str, path: Option<&'r str>) -> AuditFields<'r> {
         AuditFields {
             operation,
-            path: path.map(str::to_owned),
+            path,
             node_type: None,
             acl: None,
         }
     }
 
     /// Returns the fields of a request, or `None` if it is not audited.
-    fn of(request: &Request<'_>) -> Option<AuditFields> {
+    fn of(request: &'r Request<'_>) -> Option<AuditFields<'r>> {
         let fields = match request {
             Request::Create(create) | Request::CreateIfNotExists(create) => AuditFields {
                 node_type: Some(node_type(create.kind, create.flags)),
@@ -196,19 +199,22 @@ fn acl_text(entry: &AclEntry<'_>) -> String {
 }
 
 /// Returns a client's user names, separated by commas.
-pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &Schemes) -> String {
-    let names: Vec<&str> = identities
+pub(crate) fn user_names<'i>(identities: &'i [Identity], settings: &Audit, schemes: &Schemes) -> Cow<'i, str> {
+    let mut names = identities
         .iter()
         .filter(|identity| settings.lists_digests || &*identity.scheme != "digest")
         .map(|identity| schemes.user_name(identity))
-        .filter(|name| !name.is_empty())
-        .collect();
-    names.join(",")
+        .filter(|name| !name.is_empty());
+    let mut joined = Cow::Borrowed(names.next().unwrap_or_default());
+    for name in names {
+        joined.to_mut().extend([",", name]);
+    }
+    joined
 }
 
 impl PendingWrite {
     /// Calls `emit` for each audit event of a finished request. `executed` is `None` if it has failed.
-    fn emit_events(&self, executed: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
+    fn emit_events(&self, executed: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields<'_>, AuditOutcome)) {
         if let Some(op) = self.extension {
             // A ClickHouse Keeper write with one operation is executed as a multi. If it fails, the audit line names
             // that operation instead of `multiOperation`.
@@ -226,7 +232,7 @@ impl PendingWrite {
 }
 
 /// Calls `emit` for each audit event of a request. `executed` is `None` if it has failed.
-fn emit_request(request: &Request<'_>, executed: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
+fn emit_request(request: &Request<'_>, executed: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields<'_>, AuditOutcome)) {
     let Some(mut fields) = AuditFields::of(request) else {
         return;
     };
@@ -238,7 +244,7 @@ fn emit_request(request: &Request<'_>, executed: Option<&TxnOp>, emit: &mut dyn 
         (Some(op), _) => {
             // The transaction has the actual path of a sequential node.
             if let Some(path) = op.path() {
-                fields.path = Some(path.to_owned());
+                fields.path = Some(path);
             }
             emit(fields, AuditOutcome::Success);
         }
@@ -246,7 +252,7 @@ fn emit_request(request: &Request<'_>, executed: Option<&TxnOp>, emit: &mut dyn 
 }
 
 /// Calls `emit` for each audit event of a successful multi, whose `parts` have become `ops`.
-fn emit_multi(parts: &[Request<'_>], ops: &[TxnOp], emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
+fn emit_multi(parts: &[Request<'_>], ops: &[TxnOp], emit: &mut dyn FnMut(AuditFields<'_>, AuditOutcome)) {
     // `parts` and `ops` do not correspond by position, because one recursive delete becomes several deletes. All
     // deletes are therefore logged from `ops` alone, and only the other operations are paired with their parts.
     let mut other_parts = parts.iter().filter(|part| !matches!(part, Request::Delete { .. }));
