@@ -14,6 +14,7 @@ mod json_zxids;
 mod load;
 mod load_access;
 mod load_report;
+mod load_set_up;
 mod load_shared;
 mod refusals;
 mod shared_options;

@@ -9,13 +9,15 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use crate::gaps::Gaps;
+use crate::percentile::mark;
+use crate::reply_timer::LATENCY_MAX;
 use crate::session::OK;
 use crate::workload::Operation;
 
 /// Returns an empty latency histogram in ns. It covers 1 µs to 10 min with 0.1 % precision.
 pub(crate) fn histogram() -> Histogram<u64> {
     let lowest_ns = 1_000;
-    let highest_ns = 600_000_000_000;
+    let highest_ns = LATENCY_MAX.as_nanos() as u64;
     let significant_digits = 3;
     Histogram::new_with_bounds(lowest_ns, highest_ns, significant_digits).expect("constant bounds are legal")
 }
@@ -87,8 +89,10 @@ impl fmt::Display for SecondStats {
         let len = self.len.as_secs_f64();
         write!(
             f,
-            "{} answers in {len:.1} s, p50 {p50:.3} ms, p99 {p99:.3} ms",
-            self.answers
+            "{} answers in {len:.1} s, p50 {}{p50:.3} ms, p99 {}{p99:.3} ms",
+            self.answers,
+            mark(0.5, self.answers),
+            mark(0.99, self.answers)
         )?;
         if self.errors > 0 {
             write!(f, ", {} refused or lost", self.errors)?;

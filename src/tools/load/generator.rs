@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
-use runtime::run_with_sockets;
+use runtime::{run_with_sockets, sleep};
 
 use crate::count::SecondStats;
 use crate::meeting::Meeting;
 use crate::outcome::MixResult;
-use crate::plan::{Access, Load, LoadError};
+use crate::plan::{Access, Load, LoadError, Share};
 use crate::search::RateSearch;
 use crate::session_pool::SessionPool;
 use crate::team::Team;
@@ -24,6 +24,8 @@ use crate::workload::{Mix, Pace};
 
 /// A round starts this long after its order, so that no thread begins late.
 const HEAD_START: Duration = Duration::from_millis(5);
+/// How often the set-up and the clean-up report their progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The phases of a benchmark, in order. Warm-up and measurement repeat for each mix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,10 +62,12 @@ impl fmt::Display for Phase<'_> {
 pub enum Progress<'a> {
     /// A phase has started.
     Phase(Phase<'a>),
+    /// This many sessions have been opened, or znodes created or deleted, of a total that may be unknown.
+    Steps(Phase<'a>, usize, Option<usize>),
     /// A second of the measurement has ended.
     Second(&'a SecondStats),
-    /// The rate search tried this rate, and measured this p99 latency.
-    Tried(f64, Duration),
+    /// The rate search tried this rate, and measured this p99 latency, from this many replies.
+    Tried(f64, Duration, u64),
     /// All generators have met. This one has the first number, from 1, and the second is their count.
     Joined(u32, u32),
 }
@@ -135,7 +139,8 @@ impl Load {
                 finished.outcomes = outcomes;
                 if !self.keep {
                     progress(Progress::Phase(Phase::Clearing));
-                    finished.error = team.execute(Order::Clear).await.err();
+                    let clearing = team.execute(Order::Clear);
+                    finished.error = self.report_steps(Phase::Clearing, None, progress, clearing).await.err();
                 }
                 finished.error.is_none()
             }
@@ -146,7 +151,8 @@ impl Load {
                 // The generator that would have deleted the znodes may be the one that is gone.
                 let may_clear = matches!(error, LoadError::Meeting(_)) && !self.keep;
                 finished.error = Some(error);
-                may_clear && self.clear_alone(access).await.is_ok()
+                let clearing = self.report_steps(Phase::Clearing, None, progress, self.clear_alone(access));
+                may_clear && clearing.await.is_ok()
             }
         };
         finished.leftover = (!is_clean).then(|| format!("{}{}", access.chroot, self.parent()));
@@ -160,6 +166,27 @@ impl Load {
         pool.end().await;
         tasks.cancel().await;
         cleared
+    }
+
+    /// Runs `work`, and reports the steps that the threads have done, at intervals and at the end.
+    async fn report_steps<T>(
+        &self,
+        phase: Phase<'_>,
+        total: Option<usize>,
+        progress: &dyn Fn(Progress<'_>),
+        work: impl Future<Output = T>,
+    ) -> T {
+        self.steps_done.store(0, Ordering::Relaxed);
+        let report = || progress(Progress::Steps(phase, self.steps_done.load(Ordering::Relaxed), total));
+        let reporting = async {
+            loop {
+                sleep(PROGRESS_INTERVAL).await;
+                report();
+            }
+        };
+        let result = future::or(work, reporting).await;
+        report();
+        result
     }
 
     fn is_stopped(&self) -> bool {
@@ -186,7 +213,15 @@ impl<'l, 'r> Run<'l, 'r> {
         progress: &'r dyn Fn(Progress<'_>),
     ) -> Result<(Team<'l>, Vec<MixResult>), LoadError> {
         progress(Progress::Phase(Phase::Connecting));
-        let team = Team::start(load, access, meeting.map_or(0, Meeting::own_number)).await?;
+        let share = Share {
+            index: meeting.map_or(0, Meeting::own_number),
+            count: load.total_threads() / load.threads,
+        };
+        let sessions = share.of(load.sessions).len() + share.of(load.idle).len();
+        let starting = Team::start(load, access, share.index);
+        let team = load
+            .report_steps(Phase::Connecting, Some(sessions), progress, starting)
+            .await?;
         let mut run = Run {
             load,
             team,
@@ -195,11 +230,7 @@ impl<'l, 'r> Run<'l, 'r> {
             rounds: 0,
         };
 
-        progress(Progress::Phase(Phase::Filling));
-        for order in [Order::CreateDirectories, Order::CreateNodes, Order::Prepare] {
-            run.team.execute(order).await?;
-            run.wait_for_others().await?;
-        }
+        run.fill(share.of(load.nodes as usize).len()).await?;
         let mut outcomes = Vec::new();
         for mix in load.mixes.iter().take_while(|_| !load.is_stopped()) {
             outcomes.extend(run.run_mix(mix).await?);
@@ -208,6 +239,20 @@ impl<'l, 'r> Run<'l, 'r> {
             meeting.finish().await?;
         }
         Ok((run.team, outcomes))
+    }
+
+    /// Creates the directories and this generator's `nodes` znodes, and waits until all servers have them.
+    async fn fill(&self, nodes: usize) -> Result<(), LoadError> {
+        (self.progress)(Progress::Phase(Phase::Filling));
+        for (order, total) in [(Order::CreateDirectories, None), (Order::CreateNodes, Some(nodes))] {
+            let creating = self.team.execute(order);
+            self.load
+                .report_steps(Phase::Filling, total, self.progress, creating)
+                .await?;
+            self.wait_for_others().await?;
+        }
+        self.team.execute(Order::Prepare).await?;
+        self.wait_for_others().await
     }
 
     async fn run_mix(&mut self, mix: &Mix) -> Result<Option<MixResult>, LoadError> {
@@ -239,7 +284,7 @@ impl<'l, 'r> Run<'l, 'r> {
         {
             let outcome = self.measure(mix, self.load.pace.at(rate)).await?;
             let measured = outcome.quantile(0.99);
-            (self.progress)(Progress::Tried(rate, measured));
+            (self.progress)(Progress::Tried(rate, measured, outcome.answered()));
             let meets_target = measured <= p99;
             search.on_tried(meets_target);
             if meets_target {

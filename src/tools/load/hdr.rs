@@ -2,7 +2,6 @@
 //!
 //! A separate thread compresses and writes the histograms, so that the load's executor is not delayed.
 
-use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +13,8 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 use runtime::task_limit::explain_thread;
+
+use crate::output_file::OutputFile;
 
 /// The log's maximum-value column is in ms, as in other HdrHistogram writers.
 const NS_PER_MS: f64 = 1e6;
@@ -42,16 +43,16 @@ pub struct HdrLog {
 }
 
 impl HdrLog {
-    /// Creates the log file, replacing an existing one.
+    /// Starts a log. The first interval creates its file, or replaces an existing one.
     ///
     /// # Errors
     /// If the file cannot be created.
     pub fn create(path: &Path) -> io::Result<HdrLog> {
-        let file = File::create(path)?;
+        let file = OutputFile::check(path)?;
         let (sender, receiver) = sync_channel(QUEUE_LEN_MAX);
         let thread = thread::Builder::new()
             .name("hdr log".to_owned())
-            .spawn(move || write(file, &receiver))
+            .spawn(move || write(&file, &receiver))
             .map_err(explain_thread)?;
         Ok(HdrLog {
             sender,
@@ -100,17 +101,21 @@ impl HdrLog {
 }
 
 /// Writes the entries to `file` until their sender is dropped.
-fn write(file: File, entries: &Receiver<Entry>) -> io::Result<()> {
-    let mut file = BufWriter::new(file);
-    let mut serializer = V2DeflateSerializer::new();
+fn write(file: &OutputFile, entries: &Receiver<Entry>) -> io::Result<()> {
     let begin = Instant::now();
+    let start_time = SystemTime::now();
+    let Some(first_entries) = until_first_interval(entries) else {
+        return Ok(());
+    };
+    let mut file = BufWriter::new(file.open()?);
+    let mut serializer = V2DeflateSerializer::new();
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment("[Histogram log format version 1.3]")
         .add_comment("Logged by ringkeeper bench; latencies in ns")
-        .with_start_time(SystemTime::now())
+        .with_start_time(start_time)
         .with_max_value_divisor(NS_PER_MS)
         .begin_log_with(&mut file, &mut serializer)?;
-    for entry in entries {
+    for entry in first_entries.into_iter().chain(entries) {
         match entry {
             Entry::Comment(text) => log.write_comment(&text)?,
             Entry::Interval {
@@ -126,6 +131,15 @@ fn write(file: File, entries: &Receiver<Entry>) -> io::Result<()> {
         }
     }
     file.flush()
+}
+
+/// Receives the entries up to the first interval. Returns `None` if the log ends without one.
+fn until_first_interval(entries: &Receiver<Entry>) -> Option<Vec<Entry>> {
+    let mut received = Vec::new();
+    while !matches!(received.last(), Some(Entry::Interval { .. })) {
+        received.push(entries.recv().ok()?);
+    }
+    Some(received)
 }
 
 #[cfg(test)]

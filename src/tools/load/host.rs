@@ -9,9 +9,10 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tuning::probe::{self, Percentiles, SYNC_BYTES};
 
+use crate::percentile::MARK;
 use crate::workload::Operation;
 
-/// The p50 and p99 of a baseline latency, in µs.
+/// The p50 and p99 of a baseline latency, in µs. The probes are short, so the p99 is always marked as rough.
 pub type Floor = [f64; 2];
 
 /// The hardware of the generator's host and its baseline latencies.
@@ -156,11 +157,11 @@ impl fmt::Display for Host {
         if *rest_us > 0 {
             write!(f, "every {rest_us} us: ")?;
         }
-        write!(f, "loopback round trip: p50 {p50:.0} us, p99 {p99:.0} us")?;
+        write!(f, "loopback round trip: p50 {p50:.0} us, p99 {MARK}{p99:.0} us")?;
         if let Some([p50, p99]) = sync_us {
             write!(
                 f,
-                "; {SYNC_BYTES} B overwrite + fdatasync: p50 {p50:.0} us, p99 {p99:.0} us"
+                "; {SYNC_BYTES} B overwrite + fdatasync: p50 {p50:.0} us, p99 {MARK}{p99:.0} us"
             )?;
         }
         Ok(())

@@ -8,7 +8,7 @@
 //! | `meeting` | Keeps several generators in step, and exchanges their results |
 //! | `session_pool`, `recipe` | Run the sessions of one thread, and the operations that need several requests |
 //! | `count`, `totals`, `outcome` | Record the results of a thread, merge them, and summarize them |
-//! | `report`, `page` | Format them as a table or JSON, and as HTML |
+//! | `report`, `table`, `page` | Format them as JSON, as text and as HTML |
 //!
 //! Invariant: latency is measured from the time at which an operation was scheduled to start. A stalled server
 //! therefore cannot hide the requests that it delayed (coordinated omission).
@@ -22,13 +22,18 @@ pub mod hdr;
 pub mod host;
 pub mod meeting;
 pub mod outcome;
+pub mod output_file;
 pub mod page;
+pub mod percentile;
 pub mod plan;
 mod recipe;
+mod reply_timer;
 pub mod report;
+mod scrambled_zipf;
 mod search;
 mod session;
 mod session_pool;
+mod table;
 mod tasks;
 mod team;
 pub mod template;

@@ -16,6 +16,20 @@ const SHARE_MAX: f64 = 0.85;
 /// operation divided by this.
 const LAG_DIVISOR: u64 = 4;
 
+/// A measurement has missed its rate if more than this share of the expected replies is lacking.
+const SHORTFALL_SHARE_MAX: f64 = 0.05;
+/// At random intervals, the number of requests may also be low by chance, by up to this many standard deviations.
+const SHORTFALL_DEVIATIONS_MAX: f64 = 4.0;
+
+/// A rate that a measurement has not reached.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub struct MissedRate {
+    /// The operations per second that were requested.
+    pub requested: f64,
+    /// The replies per second.
+    pub reached: f64,
+}
+
 /// The availability of one session during a measurement.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct SessionHealth {
@@ -100,6 +114,26 @@ impl MixResult {
         Duration::from_nanos(all.value_at_quantile(quantile))
     }
 
+    /// Returns the requested and the reached rate, if an open loop has fallen behind or has lost too many requests.
+    pub(crate) fn missed_rate(&self) -> Option<MissedRate> {
+        let (Pace::Random(requested) | Pace::Even(requested)) = self.pace else {
+            return None;
+        };
+        // Even a server that keeps up replies to the last request after the end of the measurement.
+        let sending_time = self.elapsed().saturating_sub(self.quantile(0.0));
+        let expected = requested * sending_time.as_secs_f64();
+        let chance_max = match self.pace {
+            Pace::Random(_) => SHORTFALL_DEVIATIONS_MAX * expected.sqrt(),
+            _ => 1.0,
+        };
+        let answered = self.answered() as f64;
+        let is_missed = expected - answered > chance_max.max(SHORTFALL_SHARE_MAX * expected);
+        is_missed.then(|| MissedRate {
+            requested,
+            reached: answered / self.elapsed().as_secs_f64(),
+        })
+    }
+
     /// Returns a warning if the generator, rather than the server, may have limited the results.
     pub(crate) fn generator_warning(&self) -> Option<String> {
         if self.generator_share > SHARE_MAX {
@@ -163,6 +197,24 @@ pub(super) mod tests {
             steps: Vec::new(),
             sessions,
         }
+    }
+
+    #[test]
+    fn a_rate_is_missed_only_beyond_chance() {
+        let reached = |pace, answers: u64| {
+            let mut outcome = outcome(0.5, 1_000, 0);
+            let latencies = &mut outcome.count.tallies[Operation::Set as usize].latencies;
+            latencies.record_n(1_000_000, answers - 1).unwrap();
+            outcome.pace = pace;
+            outcome.missed_rate().map(|missed| missed.reached)
+        };
+
+        // The measurement takes 2 s.
+        assert_eq!(reached(Pace::Even(1_000.0), 1_920), None);
+        assert_eq!(reached(Pace::Even(1_000.0), 1_880), Some(940.0));
+        assert_eq!(reached(Pace::Random(50.0), 70), None);
+        assert_eq!(reached(Pace::Random(50.0), 50), Some(25.0));
+        assert_eq!(reached(Pace::Outstanding(1), 1), None);
     }
 
     #[test]

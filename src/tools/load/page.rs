@@ -4,6 +4,7 @@
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use crate::chart::{Chart, Mark, Scale, Scales, Series, rounded};
+use crate::percentile::{MARK, legend, samples_min};
 use crate::report::{
     Comparison, Measurement, OperationStats, Outages, QUANTILES, Report, TimelinePoint, millis, unique,
 };
@@ -25,10 +26,14 @@ pub fn page(runs: &[(&str, &Report)]) -> String {
             body {
                 h1 { "ringkeeper bench" }
                 @for (name, run) in runs {
+                    @for missed in run.missed_rates() { p.doubt { "Warning" (suffix(name)) ": " (missed) "." } }
+                }
+                @for (name, run) in runs {
                     @if !name.is_empty() { h3 { (name) } }
                     p.quiet { code { (run.command) } br; (with_micro_sign(&run.host.to_string())) }
                 }
                 @for mix in all.mixes() { (section(mix, &all.of(mix))) }
+                p.quiet { (legend()) "." }
             }
         }
     };
@@ -54,7 +59,7 @@ fn section(mix: &str, runs: &[(&str, &Measurement)]) -> Markup {
         }
         div.charts {
             (PreEscaped(timeline("Answers per second", runs, |point| Some(point.per_second))))
-            (PreEscaped(timeline("p99 of each second, ms", runs, p99_ms)))
+            (PreEscaped(timeline(&p99_title(runs), runs, p99_ms)))
             @for operation in &operations { (PreEscaped(percentiles(operation, runs))) }
         }
     }
@@ -97,6 +102,14 @@ fn table(operations: &[&str], runs: &[(&str, &Measurement)]) -> Markup {
     }
 }
 
+/// Returns the title of the timeline of p99, with a mark if any of its points rests on too few samples.
+fn p99_title(runs: &[(&str, &Measurement)]) -> String {
+    let is_rough = |point: &TimelinePoint| p99_ms(point).is_some() && point.per_second < samples_min(0.99) as f64;
+    let mut points = runs.iter().flat_map(|(_, measurement)| &measurement.seconds);
+    let sign = if points.any(is_rough) { MARK } else { "" };
+    format!("{sign}p99 of each second, ms")
+}
+
 /// Returns the p99 latency of a second. A second without answers has none.
 fn p99_ms(point: &TimelinePoint) -> Option<f64> {
     (point.p99_ns > 0).then(|| millis(point.p99_ns))
@@ -135,9 +148,8 @@ fn cells(stats: &OperationStats) -> Markup {
         td { (format!("{:.0}", stats.per_second)) }
         td.minor { (stats.refused) }
         td { (stats.lost) }
-        @for (quantile, _) in QUANTILES {
-            @let latency_ms = millis(stats.quantile_ns(quantile));
-            td.minor[is_minor(quantile)] { (format!("{latency_ms:.3}")) }
+        @for (name, quantile) in QUANTILES {
+            td.minor[is_minor(name)] { (stats.format_ms(name, quantile)) }
         }
     }
 }
@@ -256,7 +268,7 @@ fn outage_marks(series: usize, outages: &Outages) -> Vec<Mark> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::tests::report;
+    use crate::report::tests::{report, thousand_sets};
 
     /// Regression: a short run had a tick at half a nine, labelled "68.377223%".
     #[test]
@@ -272,6 +284,17 @@ mod tests {
         assert_eq!(labels(0.75), "0% 50%");
         assert_eq!(labels(0.995), "0% 50% 90% 99%");
         assert_eq!(labels(0.999_95), "0% 90% 99% 99.9% 99.99%");
+    }
+
+    #[test]
+    fn a_missed_rate_comes_first_and_rough_percentiles_are_marked() {
+        let page = page(&[("", &thousand_sets(800.0))]);
+        assert!(
+            page.contains(r#"</h1><p class="doubt">Warning: the rate was missed: set reached 500/s"#),
+            "{page}"
+        );
+        assert_eq!(page.matches(">~2.001<").count(), 2, "{page}");
+        assert!(page.contains("~p99 of each second"), "{page}");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use client::internal::describe_code;
@@ -14,11 +14,9 @@ use rustls::ClientConfig;
 use crate::fault::{Fault, PrepareCommand};
 use crate::hdr::HdrLog;
 use crate::meeting::error::MeetingError;
+use crate::reply_timer::Overdue;
 use crate::session::Lost;
 use crate::workload::{KeyDistribution, Mix, Pace, ValueLengths};
-
-/// The timeout for connecting and for each reply.
-pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The configuration of a benchmark.
 #[derive(Clone, Debug)]
@@ -37,6 +35,8 @@ pub struct Load {
     pub idle: usize,
     /// The requested session timeout.
     pub session_timeout: Duration,
+    /// How long a thread waits for a new session, or without a reply on any of its sessions.
+    pub response_timeout: Duration,
     /// The mixes of operations. Each is measured separately.
     pub mixes: Vec<Mix>,
     /// The pacing of the requests.
@@ -70,6 +70,8 @@ pub struct Load {
     pub id: u64,
     /// Set this to end the benchmark early. The results so far are returned, and the znodes are deleted.
     pub stop: Arc<AtomicBool>,
+    /// The threads count here the sessions that they open and the znodes that they create or delete, for the progress.
+    pub steps_done: Arc<AtomicUsize>,
 }
 
 impl Load {
@@ -88,6 +90,7 @@ impl Load {
             run: None,
             idle: 0,
             session_timeout: Duration::from_secs(30),
+            response_timeout: Duration::from_secs(60),
             mixes: vec!["get=3,set=1".parse().expect("a mix")],
             pace: Pace::Random(1_000.0),
             nodes: 1_000,
@@ -104,6 +107,7 @@ impl Load {
             seed: random::bits(),
             id: random::bits(),
             stop: Arc::default(),
+            steps_done: Arc::default(),
         }
     }
 
@@ -193,10 +197,10 @@ pub enum LoadError {
     /// A server returned this error code while the test znodes were being created or deleted.
     #[error("cannot create or delete the test znodes: {}", describe_code(*.0))]
     Refused(i32),
-    /// A server did not respond in time.
-    #[error("no response within {} s", RESPONSE_TIMEOUT.as_secs())]
-    Silent,
-    /// A session has reached its limit of outstanding requests.
+    /// No session of a thread has had a reply for this long.
+    #[error("no response within {} s", .0.as_secs())]
+    Silent(Duration),
+    /// A session has reached its limit of outstanding requests, or an operation has waited too long for its turn.
     #[error("a server cannot keep up; reduce the rate, the number of outstanding requests or the value size")]
     Behind,
     /// The runtime could not be started.
@@ -213,5 +217,14 @@ pub enum LoadError {
 impl From<Lost> for LoadError {
     fn from(_: Lost) -> LoadError {
         LoadError::Lost
+    }
+}
+
+impl From<Overdue> for LoadError {
+    fn from(overdue: Overdue) -> LoadError {
+        match overdue {
+            Overdue::Silent(timeout) => LoadError::Silent(timeout),
+            Overdue::Behind => LoadError::Behind,
+        }
     }
 }

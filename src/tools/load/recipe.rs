@@ -9,9 +9,9 @@ use std::time::Instant;
 use futures_channel::oneshot;
 use proto::record::{CreateResponse, GetChildrenResponse};
 
-use crate::plan::{LoadError, RESPONSE_TIMEOUT};
+use crate::plan::LoadError;
 use crate::session::{Lost, OK, Session, record};
-use crate::session_pool::{SessionPool, with_timeout};
+use crate::session_pool::SessionPool;
 use crate::template::{EPHEMERAL, SEQUENTIAL, children, create, delete, get_and_watch, set};
 use crate::workload::{Operation, Task};
 
@@ -46,7 +46,7 @@ impl SessionPool {
                     self.value(task),
                     EPHEMERAL,
                 );
-                let code = Session::run_once(&self.servers, session.server(), &request, RESPONSE_TIMEOUT)
+                let code = Session::run_once(&self.servers, session.server(), &request)
                     .await
                     .map_err(|_| Lost)?;
                 self.record_reply(session, task.operation, due, code, Instant::now());
@@ -103,6 +103,10 @@ impl SessionPool {
     /// Deletes our lock znode, which is known only by its prefix.
     async fn leave_queue(&self, session: &Session, prefix: &str) -> Result<(), Lost> {
         let reply = session.request(&children(&self.locks())).await?;
+        if reply.code != OK {
+            // The server would refuse every further attempt too.
+            return Ok(());
+        }
         for name in &record::<GetChildrenResponse<'_>>(&reply)?.children {
             let path = format!("{}/{name}", self.locks());
             if path.starts_with(prefix) {
@@ -153,7 +157,7 @@ impl SessionPool {
     /// # Errors
     /// If a connection is lost, or a server does not respond.
     pub(crate) async fn prepare_watchers(&self) -> Result<(), LoadError> {
-        let notifications = with_timeout(self.set_watches()).await?;
+        let notifications = self.servers.replies.wait(self.set_watches()).await??;
         self.notifications.replace(notifications);
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! Benchmark results as plain data, from which the table, the JSON file and the HTML page are made.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -10,8 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::count::{Disconnects, Tally};
 use crate::fault::FaultResult;
-use crate::host::{Floor, Host};
-use crate::outcome::{MixResult, SessionHealth};
+use crate::host::Host;
+use crate::outcome::{MissedRate, MixResult, SessionHealth};
+use crate::percentile::{has_enough_samples, mark};
 use crate::workload::Operation;
 
 /// The quantiles that are reported.
@@ -47,6 +47,9 @@ pub struct Measurement {
     pub mix: String,
     /// The pacing of the requests.
     pub pace: String,
+    /// The requested and the reached rate, if the measurement has fallen short. Result files may lack this field.
+    #[serde(default)]
+    pub missed_rate: Option<MissedRate>,
     /// The time from the start of the measurement to the last reply.
     pub elapsed_s: f64,
     /// The results of each operation, by name.
@@ -75,6 +78,9 @@ pub struct OperationStats {
     pub lost: u64,
     /// Latencies, by quantile name.
     pub latency_ns: BTreeMap<String, u64>,
+    /// The names of the quantiles that rest on too few samples. Result files may lack this field.
+    #[serde(default)]
+    pub too_few_samples: Vec<String>,
     /// The percentile curve, as pairs of quantile and latency.
     pub curve_ns: Vec<(f64, u64)>,
 }
@@ -84,23 +90,33 @@ impl OperationStats {
     fn of(tally: &Tally, elapsed: Duration) -> OperationStats {
         let curve = tally.latencies.iter_quantiles(POINTS_PER_HALVING);
         let curve_ns = curve.map(|point| (point.quantile_iterated_to(), point.value_iterated_to()));
+        let answers = tally.latencies.len();
+        let rough = QUANTILES
+            .iter()
+            .filter(|(_, quantile)| !has_enough_samples(*quantile, answers));
         OperationStats {
-            answers: tally.latencies.len(),
-            per_second: per_second(tally.latencies.len(), elapsed),
+            answers,
+            per_second: per_second(answers, elapsed),
             refused: tally.refused,
             lost: tally.lost,
             latency_ns: quantiles(&tally.latencies),
+            too_few_samples: rough.map(|(name, _)| (*name).to_owned()).collect(),
             curve_ns: curve_ns.collect(),
         }
     }
 
     /// Returns the latency at the named quantile, or 0 if the results lack it.
-    pub(crate) fn quantile_ns(&self, quantile: &str) -> u64 {
+    fn quantile_ns(&self, quantile: &str) -> u64 {
         self.latency_ns.get(quantile).copied().unwrap_or_default()
     }
 
+    /// Formats the latency at one of [`QUANTILES`] in ms, with a mark if it rests on too few samples.
+    pub(crate) fn format_ms(&self, name: &str, quantile: f64) -> String {
+        format!("{}{:.3}", mark(quantile, self.answers), millis(self.quantile_ns(name)))
+    }
+
     #[expect(clippy::cast_precision_loss, reason = "times stay far below 2^52")]
-    fn quantile_us(&self, quantile: &str) -> f64 {
+    pub(crate) fn quantile_us(&self, quantile: &str) -> f64 {
         self.quantile_ns(quantile) as f64 / 1e3
     }
 }
@@ -216,6 +232,7 @@ impl From<&MixResult> for Measurement {
         Measurement {
             mix: outcome.mix.to_string(),
             pace: outcome.pace.to_string(),
+            missed_rate: outcome.missed_rate(),
             elapsed_s: elapsed.as_secs_f64(),
             operations,
             members,
@@ -280,18 +297,36 @@ pub fn millis(ns: u64) -> f64 {
     ns as f64 / 1e6
 }
 
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for measurement in &self.measurements {
-            measurement.write(f, &self.host)?;
-            writeln!(f, "\n")?;
+impl Report {
+    /// Returns a sentence for each measurement that has missed its rate.
+    pub fn missed_rates(&self) -> Vec<String> {
+        let describe = |measurement: &Measurement| {
+            let MissedRate { requested, reached } = measurement.missed_rate?;
+            let mix = escape_field(&measurement.mix);
+            Some(format!(
+                "the rate was missed: {mix} reached {reached:.0}/s instead of {requested:.0}/s"
+            ))
+        };
+        self.measurements.iter().filter_map(describe).collect()
+    }
+
+    /// Returns the report as JSON, with the [missed rates](Report::missed_rates) as its first field.
+    ///
+    /// # Panics
+    /// Never, because all keys are strings.
+    pub fn to_json(&self) -> String {
+        #[derive(Serialize)]
+        struct Json<'r> {
+            missed_rates: Vec<String>,
+            #[serde(flatten)]
+            report: &'r Report,
         }
-        writeln!(f, "{}", self.host)?;
-        write!(
-            f,
-            "x p50 and x p99 are multiples of this baseline: the round trip for reads, and round trip plus sync for \
-             writes"
-        )
+
+        let json = Json {
+            missed_rates: self.missed_rates(),
+            report: self,
+        };
+        serde_json::to_string(&json).expect("a report has only string keys")
     }
 }
 
@@ -310,84 +345,6 @@ impl Measurement {
         }
         rows
     }
-
-    fn write(&self, f: &mut fmt::Formatter<'_>, host: &Host) -> fmt::Result {
-        writeln!(
-            f,
-            "{}, {}, latency in ms:",
-            escape_field(&self.mix),
-            escape_field(&self.pace)
-        )?;
-        let mut rows = Vec::new();
-        for (name, stats) in &self.operations {
-            rows.push(Row {
-                name: name.clone(),
-                stats,
-                floor_us: host.floor_us(name),
-            });
-        }
-        for (server, operation, stats) in self.member_rows() {
-            rows.push(Row {
-                name: format!("{server} {operation}"),
-                stats,
-                floor_us: host.floor_us(operation),
-            });
-        }
-        write_table(f, &rows)?;
-        write!(f, "generator: {:.0} % of a CPU", self.generator.cpu_share * 100.0)?;
-        if self.generator.threads > 1 {
-            write!(f, " on the busiest of {} threads", self.generator.threads)?;
-        }
-        if let Some(lag @ 1..) = self.generator.lag_ns.get("p99") {
-            write!(f, ", requests sent {:.3} ms late at p99", millis(*lag))?;
-        }
-        if let Some(outages) = &self.trouble {
-            write!(f, "\n{outages}")?;
-        }
-        Ok(())
-    }
-}
-
-/// One line of the table.
-struct Row<'f> {
-    name: String,
-    stats: &'f OperationStats,
-    /// The host's baseline p50 and p99 for this operation.
-    floor_us: Option<Floor>,
-}
-
-/// Writes a table with one line per row.
-fn write_table(f: &mut fmt::Formatter<'_>, rows: &[Row<'_>]) -> fmt::Result {
-    let names: Vec<String> = rows.iter().map(|row| escape_field(&row.name)).collect();
-    let name_lens = names.iter().map(|name| name.chars().count());
-    // A formatter panics if a width does not fit into 16 bits.
-    let width = name_lens.max().unwrap_or_default().min(usize::from(u16::MAX));
-    write!(
-        f,
-        "{:<width$} {:>10} {:>10} {:>8} {:>6}",
-        "", "answers", "1/s", "refused", "lost"
-    )?;
-    for (name, _) in QUANTILES {
-        write!(f, " {name:>8}")?;
-    }
-    write!(f, " {:>7} {:>7}", "x p50", "x p99")?;
-
-    for (name, row) in names.iter().zip(rows) {
-        let stats = row.stats;
-        write!(
-            f,
-            "\n{:<width$} {:>10} {:>10.0} {:>8} {:>6}",
-            name, stats.answers, stats.per_second, stats.refused, stats.lost
-        )?;
-        for (quantile, _) in QUANTILES {
-            write!(f, " {:>8.3}", millis(stats.quantile_ns(quantile)))?;
-        }
-        if let Some([floor_p50, floor_p99]) = row.floor_us {
-            write!(f, " {:>7.1}", stats.quantile_us("p50") / floor_p50)?;
-            write!(f, " {:>7.1}", stats.quantile_us("p99") / floor_p99)?;
-        }
-    }
-    writeln!(f)
 }
 
 /// A side-by-side comparison of named runs.
@@ -412,31 +369,6 @@ impl<'r> Comparison<'r> {
         }
         found
     }
-
-    /// Returns the table of one mix: for each operation, one row per run.
-    fn rows(&self, mix: &str) -> Vec<Row<'r>> {
-        let runs = self.of(mix);
-        let operations = unique(runs.iter().flat_map(|(_, measurement)| measurement.operations.keys()));
-        let mut rows = Vec::new();
-        for operation in operations {
-            for &(name, measurement) in &runs {
-                if let Some(stats) = measurement.operations.get(operation) {
-                    rows.push(Row {
-                        name: format!("{operation} {name}"),
-                        stats,
-                        floor_us: self.floor_us(name, operation),
-                    });
-                }
-            }
-        }
-        rows
-    }
-
-    /// Returns the baseline of `operation` on the host of the named run.
-    fn floor_us(&self, run_name: &str, operation: &str) -> Option<Floor> {
-        let (_, run) = self.0.iter().find(|(name, _)| *name == run_name)?;
-        run.host.floor_us(operation)
-    }
 }
 
 /// Removes duplicates and keeps the order.
@@ -445,44 +377,11 @@ pub fn unique<T: Ord + Copy>(all: impl Iterator<Item = T>) -> Vec<T> {
     all.filter(|item| seen.insert(*item)).collect()
 }
 
-impl fmt::Display for Comparison<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for mix in self.mixes() {
-            writeln!(f, "{}, latency in ms:", escape_field(mix))?;
-            write_table(f, &self.rows(mix))?;
-            writeln!(f)?;
-        }
-        for (name, run) in self.0 {
-            writeln!(f, "{}: {}", escape_field(name), run.host)?;
-        }
-        Ok(())
-    }
-}
-
-impl fmt::Display for Outages {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for FaultResult { at_s, command, problem } in &self.steps {
-            write!(f, "at {at_s:.3} s: {}", escape_field(command))?;
-            if let Some(problem) = problem {
-                write!(f, ": {}", escape_field(problem))?;
-            }
-            writeln!(f)?;
-        }
-        let (median, longest) = self.session_gaps();
-        let (losses, expiries) = self.losses();
-        write!(
-            f,
-            "longest time without a success: {:.3} s overall, {median:.3} s for the median session, \
-                 {longest:.3} s for the worst session; {losses} connections lost, {expiries} sessions expired",
-            self.gap_s
-        )
-    }
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
     use crate::outcome::tests::outcome;
+    use crate::workload::Pace;
 
     const EXPIRED: bool = true;
 
@@ -513,7 +412,7 @@ pub(super) mod tests {
     fn the_table_lists_only_the_operations_that_ran() {
         let text = report(2_000).to_string();
         assert!(
-            text.contains("\nset          1          0        0      0    2.0"),
+            text.contains("\nset          1          0        0      0   ~2.0"),
             "{text}"
         );
         assert!(!text.contains("get") && !text.contains("without a success"), "{text}");
@@ -523,7 +422,7 @@ pub(super) mod tests {
     fn latencies_are_shown_as_multiples_of_the_baseline() {
         let mut report = report(2_000);
         // The baseline of a write is 10 µs at p50 and 100 µs at p99.
-        assert!(report.to_string().contains("   200.1    20.0\n"), "{report}");
+        assert!(report.to_string().contains("  ~200.1   ~20.0\n"), "{report}");
         report.host.sync_us = None;
         assert!(!report.to_string().contains("200.1"), "{report}");
     }
@@ -544,7 +443,7 @@ pub(super) mod tests {
     #[test]
     fn a_report_round_trips_through_json() {
         let report = report(2_000);
-        let text = serde_json::to_string(&report).unwrap();
+        let text = report.to_json();
         assert_eq!(serde_json::from_str::<Report>(&text).unwrap(), report);
     }
 
@@ -554,6 +453,55 @@ pub(super) mod tests {
         let set = &report.measurements[0].operations["set"];
         // The histogram stores 2 ms with a precision of 0.1 %.
         assert!((1_998_000..=2_002_000).contains(&set.latency_ns["p50"]), "{set:?}");
+    }
+
+    /// Returns the report of 1,000 sets in 2 s, of which `rate` per second were requested.
+    pub(in super::super) fn thousand_sets(rate: f64) -> Report {
+        let mut outcome = outcome(CPU_SHARE, 2_000, LAG_US);
+        let latencies = &mut outcome.count.tallies[Operation::Set as usize].latencies;
+        latencies.record_n(2_000_000, 999).unwrap();
+        outcome.pace = Pace::Even(rate);
+        Report {
+            measurements: vec![Measurement::from(&outcome)],
+            ..report(2_000)
+        }
+    }
+
+    #[test]
+    fn a_missed_rate_comes_first_even_if_its_mix_does_not() {
+        let mut report = thousand_sets(500.0);
+        assert!(report.to_string().starts_with("set, 500/s"), "{report}");
+        assert!(report.to_json().starts_with(r#"{"missed_rates":[],"#));
+
+        report.measurements.extend(thousand_sets(800.0).measurements);
+        let missed = "the rate was missed: set reached 500/s instead of 800/s";
+        assert!(
+            report.to_string().starts_with(&format!("WARNING: {missed}\n")),
+            "{report}"
+        );
+        assert!(
+            report
+                .to_json()
+                .starts_with(&format!(r#"{{"missed_rates":["{missed}"],"#))
+        );
+
+        let saved: Report = serde_json::from_str(&report.to_json()).unwrap();
+        let text = Comparison(&[("one", &saved)]).to_string();
+        assert!(text.starts_with(&format!("WARNING in one: {missed}\n")), "{text}");
+    }
+
+    #[test]
+    fn percentiles_from_too_few_samples_are_marked() {
+        let report = thousand_sets(500.0);
+        assert_eq!(
+            report.measurements[0].operations["set"].too_few_samples,
+            ["p99.9", "p99.99"]
+        );
+        let text = report.to_string();
+        assert!(
+            text.contains("2.001    2.001    2.001   ~2.001   ~2.001    2.001"),
+            "{text}"
+        );
     }
 
     #[test]

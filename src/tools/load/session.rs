@@ -29,6 +29,7 @@ use proto::record::Request;
 use runtime::sleep;
 use rustls::ClientConfig;
 
+use crate::reply_timer::ReplyTimer;
 use crate::template::Template;
 use crate::workload::Task;
 
@@ -67,6 +68,8 @@ pub(crate) struct LoadTargets {
     pub identities: Vec<(Box<str>, Box<[u8]>)>,
     /// Whether a server has rejected the credentials of any session.
     pub is_auth_failed: Cell<bool>,
+    /// Limits the waits of all sessions.
+    pub replies: ReplyTimer,
 }
 
 impl LoadTargets {
@@ -180,12 +183,9 @@ impl Session {
     /// Connects to the server with index `index`, modulo their number, and opens a session.
     ///
     /// # Errors
-    /// If the server is unreachable or does not establish a session within `limit`.
-    pub(crate) async fn open(
-        servers: Rc<LoadTargets>,
-        index: usize,
-        limit: Duration,
-    ) -> io::Result<(Rc<Session>, ReceiveBuffer)> {
+    /// If the server is unreachable or does not establish a session in time.
+    pub(crate) async fn open(servers: Rc<LoadTargets>, index: usize) -> io::Result<(Rc<Session>, ReceiveBuffer)> {
+        let limit = servers.replies.timeout();
         let core = servers.new_core(index);
         let mut inbox = ReceiveBuffer::new(&servers.pool);
         let session = Rc::new(Session {
@@ -226,14 +226,9 @@ impl Session {
     /// Opens a session, sends one request and closes the session. Returns the reply's error code.
     ///
     /// # Errors
-    /// If the session cannot be opened within `limit`, or the connection is lost.
-    pub(crate) async fn run_once(
-        servers: &Rc<LoadTargets>,
-        index: usize,
-        request: &Request<'_>,
-        limit: Duration,
-    ) -> io::Result<i32> {
-        let (session, mut inbox) = Session::open(Rc::clone(servers), index, limit).await?;
+    /// If the session cannot be opened in time, or the connection is lost.
+    pub(crate) async fn run_once(servers: &Rc<LoadTargets>, index: usize, request: &Request<'_>) -> io::Result<i32> {
+        let (session, mut inbox) = Session::open(Rc::clone(servers), index).await?;
         let receiving = async {
             loop {
                 session.step(&mut inbox, ignore_completion).await?;
@@ -528,6 +523,9 @@ impl Session {
             Err(Failure::Code(code)) => Some(*code),
             Err(Failure::ConnectionLoss | Failure::SessionLost) => None,
         };
+        if code.is_some() {
+            self.servers.replies.on_reply(now);
+        }
         match (recipient, code) {
             (Recipient::Load(sent), code) => on_complete(sent, code, now),
             (Recipient::Caller(sender), Some(code)) => {

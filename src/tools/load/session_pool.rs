@@ -4,8 +4,7 @@
 //! an open loop, `load` starts each operation when it is due. Operations that need several requests are in `recipe`,
 //! and `test_nodes` creates and deletes the znodes.
 //!
-//! Invariant: no borrow is held across an await. If a request gets no reply within `RESPONSE_TIMEOUT`, the benchmark
-//! ends with an error.
+//! Invariant: no borrow is held across an await. The `ReplyTimer` limits every wait for a reply.
 
 mod test_nodes;
 
@@ -13,12 +12,11 @@ use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use async_lock::Semaphore;
 use futures_channel::oneshot;
-use futures_lite::future;
 use net::buffer::{Pool, ReceiveBuffer};
 use net::conn::Handshakes;
 
@@ -28,8 +26,9 @@ use runtime::sleep;
 
 use crate::count::{self, Interval, LoadRecorder};
 use crate::outcome::SessionHealth;
-use crate::plan::{Access, Load, LoadError, RESPONSE_TIMEOUT, Share};
-use crate::session::{LoadTargets, OK, SentRequest, Session, StepEvent};
+use crate::plan::{Access, Load, LoadError, Share};
+use crate::reply_timer::{Overdue, ReplyTimer};
+use crate::session::{LoadTargets, Lost, OK, SentRequest, Session, StepEvent};
 use crate::tasks::TaskGenerator;
 use crate::template::Template;
 use crate::tree::Tree;
@@ -88,17 +87,19 @@ pub(crate) struct SessionPool {
     /// Whether the sessions are being closed, so that they must not reconnect.
     is_closing: Cell<bool>,
     stop: Arc<AtomicBool>,
+    steps_done: Arc<AtomicUsize>,
 }
 
 /// Opens sessions in batches, and returns them with their receive buffers. Their `numbers` select the servers.
 async fn open_sessions(
     servers: &Rc<LoadTargets>,
     numbers: &[usize],
+    steps_done: &AtomicUsize,
 ) -> Result<(Vec<PooledSession>, Vec<ReceiveBuffer>), LoadError> {
     let mut sessions = Vec::new();
     let mut inboxes = Vec::new();
     for batch in numbers.chunks(OPEN_BATCH_LEN) {
-        let open = |index| runtime::spawn(Session::open(Rc::clone(servers), index, RESPONSE_TIMEOUT));
+        let open = |index| runtime::spawn(Session::open(Rc::clone(servers), index));
         let tasks: Vec<_> = batch.iter().copied().map(open).collect();
         for (task, number) in tasks.into_iter().zip(batch) {
             let server = servers.addresses[number % servers.addresses.len()];
@@ -110,6 +111,7 @@ async fn open_sessions(
             let health = Cell::new(SessionHealth::since(Instant::now()));
             sessions.push(PooledSession { session, health });
             inboxes.push(inbox);
+            steps_done.fetch_add(1, Ordering::Relaxed);
         }
     }
     Ok((sessions, inboxes))
@@ -133,11 +135,12 @@ impl SessionPool {
             handshakes: Handshakes::default(),
             identities: access.identities.clone(),
             is_auth_failed: Cell::new(false),
+            replies: ReplyTimer::new(load.response_timeout, Instant::now()),
         });
         let active = share.of(load.sessions);
         let idle = share.of(load.idle).map(|number| load.sessions + number);
         let numbers: Vec<usize> = active.clone().chain(idle).collect();
-        let (sessions, inboxes) = open_sessions(&servers, &numbers).await?;
+        let (sessions, inboxes) = open_sessions(&servers, &numbers, &load.steps_done).await?;
 
         let tree = Tree::new(&format!("{}{}", access.chroot, load.parent()), load.nodes, load.depth);
         let mut values = vec![0; load.values.max() as usize + VALUE_OFFSETS];
@@ -161,6 +164,7 @@ impl SessionPool {
             failure: RefCell::default(),
             is_closing: Cell::new(false),
             stop: Arc::clone(&load.stop),
+            steps_done: Arc::clone(&load.steps_done),
         });
 
         let tasks = pool.spawn_tasks(inboxes);
@@ -292,8 +296,8 @@ impl SessionPool {
         let session = &self.sessions[index].session;
         if session.is_full() || self.recipes_running.get() >= RECIPES_MAX {
             self.fail(LoadError::Behind);
-        } else if has_timed_out(session, due) {
-            self.fail(LoadError::Silent);
+        } else if let Err(overdue) = self.check_oldest(session, due) {
+            self.fail(overdue.into());
         } else if let Some(template) = &self.templates[task.operation as usize] {
             session.push(template, self.value(task), SentRequest { due, task });
         } else {
@@ -302,12 +306,21 @@ impl SessionPool {
         }
     }
 
+    /// Checks that the oldest request of `session` may still wait at `now`.
+    fn check_oldest(&self, session: &Session, now: Instant) -> Result<(), Overdue> {
+        if let Some(since) = session.oldest_due_time() {
+            self.servers.replies.check(since, now)?;
+        }
+        Ok(())
+    }
+
     /// Runs an operation that needs several requests.
     async fn run_recipe(self: Rc<SessionPool>, index: usize, task: Task, due: Instant) {
-        match with_timeout(self.run_recipe_requests(index, task, due)).await {
-            Ok(()) => {}
-            Err(LoadError::Silent) => self.fail(LoadError::Silent),
-            Err(_) => self.on_lost(&self.sessions[index].session, task.operation),
+        let requests = self.run_recipe_requests(index, task, due);
+        match self.servers.replies.wait(requests).await {
+            Ok(Ok(())) => {}
+            Ok(Err(Lost)) => self.on_lost(&self.sessions[index].session, task.operation),
+            Err(overdue) => self.fail(overdue.into()),
         }
         self.recipes_running.update(|count| count - 1);
         self.refill(index, 1);
@@ -415,9 +428,9 @@ impl SessionPool {
     async fn wait_for_completion(&self) -> Result<(), LoadError> {
         while self.recipes_running.get() > 0 || self.active_sessions().any(|session| session.outstanding() > 0) {
             self.check()?;
-            let mut due_times = self.active_sessions().filter_map(|session| session.oldest_due_time());
-            if due_times.any(|due| due.elapsed() > RESPONSE_TIMEOUT) {
-                return Err(LoadError::Silent);
+            let now = Instant::now();
+            for session in self.active_sessions() {
+                self.check_oldest(session, now)?;
             }
             sleep(COMPLETION_POLL_INTERVAL).await;
         }
@@ -465,13 +478,6 @@ impl SessionPool {
     }
 }
 
-/// Returns whether the oldest request of `session` has waited longer than `RESPONSE_TIMEOUT` at `now`.
-fn has_timed_out(session: &Session, now: Instant) -> bool {
-    session
-        .oldest_due_time()
-        .is_some_and(|since| now.saturating_duration_since(since) > RESPONSE_TIMEOUT)
-}
-
 /// The tasks of a [`SessionPool`]. Cancelling them closes their sockets.
 pub(crate) struct SessionTasks(Vec<runtime::Task<()>>);
 
@@ -482,16 +488,4 @@ impl SessionTasks {
             task.cancel().await;
         }
     }
-}
-
-/// Waits for a future, for at most `RESPONSE_TIMEOUT`.
-pub(super) async fn with_timeout<T, E: Into<LoadError>>(
-    future: impl Future<Output = Result<T, E>>,
-) -> Result<T, LoadError> {
-    let finished = async { future.await.map_err(Into::into) };
-    let timed_out = async {
-        sleep(RESPONSE_TIMEOUT).await;
-        Err(LoadError::Silent)
-    };
-    future::or(finished, timed_out).await
 }

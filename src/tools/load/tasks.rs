@@ -11,6 +11,7 @@ use rand::{RngExt, SeedableRng};
 use rand_distr::{Exp1, Zipf};
 
 use crate::plan::{Load, Share};
+use crate::scrambled_zipf::ScrambledZipf;
 use crate::workload::{KeyDistribution, Mix, Operation, Pace, Task, ZIPF_EXPONENT};
 
 /// Generates a random sequence of tasks.
@@ -19,15 +20,22 @@ pub(crate) struct TaskGenerator {
     random: SmallRng,
     operations: Weighted<Operation>,
     lengths: Weighted<RangeInclusive<u32>>,
-    /// `None` if all znodes are equally likely.
-    popularity: Option<Zipf<f64>>,
-    prefers_latest: bool,
+    popularity: Popularity,
     nodes: u32,
     /// The number of the next znode to create. The threads of a run take the numbers in turns.
     next_created: u32,
     threads: u32,
     /// The created znodes that still exist, oldest first.
     created: VecDeque<u32>,
+}
+
+/// A [`KeyDistribution`] that is ready to draw from.
+#[derive(Clone, Copy, Debug)]
+enum Popularity {
+    Uniform,
+    Zipf(Zipf<f64>),
+    Ycsb(ScrambledZipf),
+    Latest(Zipf<f64>),
 }
 
 /// Items that are drawn in proportion to their weights.
@@ -63,11 +71,11 @@ impl TaskGenerator {
             operations: Weighted::new(&load.mixes[0].0),
             lengths: Weighted::new(&load.values.0),
             popularity: match load.keys {
-                KeyDistribution::Uniform => None,
-                KeyDistribution::Zipf(exponent) => Some(zipf(exponent)),
-                KeyDistribution::Latest => Some(zipf(ZIPF_EXPONENT)),
+                KeyDistribution::Uniform => Popularity::Uniform,
+                KeyDistribution::Zipf(exponent) => Popularity::Zipf(zipf(exponent)),
+                KeyDistribution::Ycsb => Popularity::Ycsb(ScrambledZipf::new(load.nodes)),
+                KeyDistribution::Latest => Popularity::Latest(zipf(ZIPF_EXPONENT)),
             },
-            prefers_latest: load.keys == KeyDistribution::Latest,
             nodes: load.nodes,
             next_created: load.nodes + share.index,
             threads: share.count,
@@ -140,10 +148,19 @@ impl TaskGenerator {
     }
 
     fn node(&mut self) -> u32 {
-        let rank = self.rank();
-        if !self.prefers_latest {
-            return rank;
+        match self.popularity {
+            Popularity::Uniform => self.random.random_range(0..self.nodes),
+            Popularity::Zipf(zipf) => self.rank(zipf),
+            Popularity::Ycsb(scrambled) => scrambled.key(self.random.random()),
+            Popularity::Latest(zipf) => {
+                let rank = self.rank(zipf);
+                self.newest(rank)
+            }
         }
+    }
+
+    /// Returns the znode at this position, counted from the newest.
+    fn newest(&self, rank: u32) -> u32 {
         match self.created.iter().rev().nth(rank as usize) {
             Some(node) => *node,
             None => self.nodes - 1 - (rank - self.created.len() as u32),
@@ -151,16 +168,8 @@ impl TaskGenerator {
     }
 
     /// Draws a position in the order of popularity, from 0.
-    fn rank(&mut self) -> u32 {
-        match &self.popularity {
-            None => self.random.random_range(0..self.nodes),
-            #[expect(
-                clippy::cast_possible_truncation,
-                clippy::cast_sign_loss,
-                reason = "a whole number from 1 to nodes"
-            )]
-            Some(zipf) => (zipf.sample(&mut self.random) as u32).clamp(1, self.nodes) - 1,
-        }
+    fn rank(&mut self, zipf: Zipf<f64>) -> u32 {
+        (zipf.sample(&mut self.random) as u32).clamp(1, self.nodes) - 1
     }
 
     /// Returns the length of the next value, in bytes.
@@ -276,6 +285,27 @@ mod tests {
         // The expected counts are 19,279 and 1,928. The ranges allow about four standard deviations.
         assert!((18_800..19_800).contains(&hits[0]), "{hits:?}");
         assert!((1_750..2_100).contains(&hits[9]), "{hits:?}");
+    }
+
+    /// Regression: the YCSB presets used `zipf`, whose first of 100,000 znodes gets 7.8 % of the requests.
+    #[test]
+    fn ycsb_keys_have_the_shares_that_they_have_in_ycsb() {
+        let load = Load {
+            nodes: 100_000,
+            seed: 7,
+            keys: "ycsb".parse().unwrap(),
+            ..Load::of(vec![([127, 0, 0, 1], 1).into()])
+        };
+        let mut generator = TaskGenerator::new(&load, Share::WHOLE);
+        let mut hits = vec![0_u32; 100_000];
+        for _ in 0..200_000 {
+            hits[generator.task().node as usize] += 1;
+        }
+
+        // The first two ranks have 3.78 % and 1.90 %. The ranges allow about four standard deviations.
+        assert!((7_200..7_900).contains(&hits[77_211]), "{}", hits[77_211]);
+        hits.sort_unstable();
+        assert!((3_550..4_050).contains(&hits[99_998]), "{}", hits[99_998]);
     }
 
     #[test]

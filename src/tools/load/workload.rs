@@ -231,6 +231,8 @@ pub enum KeyDistribution {
     Uniform,
     /// A Zipf distribution with this exponent s: the n-th znode is chosen 1/n^s as often as the first.
     Zipf(f64),
+    /// YCSB's scrambled Zipf distribution, in which the most popular znode gets 3.8 % of the requests.
+    Ycsb,
     /// The default Zipf distribution over the znodes from the newest to the oldest, including those that the run creates.
     Latest,
 }
@@ -241,6 +243,7 @@ impl FromStr for KeyDistribution {
     fn from_str(text: &str) -> Result<KeyDistribution, WorkloadError> {
         let exponent = match text {
             "uniform" => return Ok(KeyDistribution::Uniform),
+            "ycsb" => return Ok(KeyDistribution::Ycsb),
             "latest" => return Ok(KeyDistribution::Latest),
             "zipf" => Some(ZIPF_EXPONENT),
             _ => text.strip_prefix("zipf=").and_then(|exponent| exponent.parse().ok()),
@@ -248,7 +251,7 @@ impl FromStr for KeyDistribution {
         let exponent = exponent.filter(|exponent| (0.0..=ZIPF_EXPONENT_MAX).contains(exponent));
         exponent.map(KeyDistribution::Zipf).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
-            expected: "uniform, latest, zipf, or zipf with an exponent up to 5, as in zipf=0.9",
+            expected: "uniform, ycsb, latest, zipf, or zipf with an exponent up to 5, as in zipf=0.9",
         })
     }
 }
@@ -258,6 +261,7 @@ impl fmt::Display for KeyDistribution {
         match self {
             KeyDistribution::Uniform => f.write_str("uniform"),
             KeyDistribution::Zipf(exponent) => write!(f, "zipf={exponent}"),
+            KeyDistribution::Ycsb => f.write_str("ycsb"),
             KeyDistribution::Latest => f.write_str("latest"),
         }
     }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use load::generator::{Phase, Progress};
 use load::outcome::MixResult;
 use load::plan::{Load, LoadError};
+use load::report::Measurement;
 use load::workload::{Operation, Pace};
 use proto::jute::encode;
 use proto::record::{ConnectResponse, GetChildrenResponse, PASSWORD_LEN, ReplyHeader};
@@ -206,6 +207,30 @@ fn a_stalled_server_does_not_cause_unbounded_memory_use() {
     load.values = "1000000".parse().expect("a length");
 
     assert!(matches!(load.run(&|_| {}), Err(LoadError::Behind)));
+}
+
+/// Regression: an operation failed with "no response" once it had waited for the timeout, however many replies came.
+#[test]
+fn a_server_that_falls_behind_is_reported_with_the_rate_that_it_reached() {
+    // The 1,000 requests take at least 6 s, so the last waits longer than the timeout.
+    let stub = Stub::start(|_| Duration::from_millis(6));
+    let mut load = read_load(&stub, Pace::Even(1_000.0), Duration::from_secs(1));
+    load.response_timeout = Duration::from_secs(4);
+
+    let outcome = load.run(&|_| {}).expect("replies keep arriving").remove(0);
+    assert_eq!(outcome.answered(), 1_000);
+    let missed = Measurement::from(&outcome).missed_rate.expect("the stub is too slow");
+    assert!(missed.reached < 200.0, "{missed:?}");
+}
+
+#[test]
+fn a_server_that_stops_replying_ends_the_benchmark() {
+    let stub = Stub::start(|_| LIMIT);
+    let mut load = read_load(&stub, Pace::Outstanding(1), Duration::from_secs(1));
+    load.response_timeout = Duration::from_secs(4);
+
+    let error = load.run(&|_| {}).err().expect("no get has a reply");
+    assert_eq!(error.to_string(), "no response within 4 s");
 }
 
 #[test]

@@ -3,8 +3,7 @@
 mod options;
 
 use std::env;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -18,7 +17,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use load::generator::Progress;
 use load::hdr::HdrLog;
 use load::host::Host;
+use load::output_file::OutputFile;
 use load::page::page;
+use load::percentile::mark;
 use load::plan::{Access, Load, LoadError};
 use load::report::{Comparison, Measurement, Report};
 use output::cause::with_cause;
@@ -176,8 +177,8 @@ fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchError> {
     let reports = results.iter().map(read).collect::<Result<Vec<_>, BenchError>>()?;
     let named: Vec<_> = reports.iter().map(|(name, report)| (name.as_str(), report)).collect();
     print(format!("{}\n", Comparison(&named))).map_err(BenchError::Print)?;
-    if let Some(path) = html {
-        fs::write(path, page(&named)).map_err(file_error(path))?;
+    if let Some(file) = check_output(html)? {
+        file.write(&page(&named)).map_err(file_error(file.path()))?;
     }
     Ok(())
 }
@@ -199,12 +200,12 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
     let mut load = options.load()?;
     load.prepare_fault = without_credentials;
 
-    // Create the output files first, so that an invalid path does not waste a whole run.
+    // Check the output files first, so that an invalid path does not waste a whole run.
     if let Some(path) = &arguments.hdr {
         let log = HdrLog::create(path).map_err(file_error(path))?;
         load.log = Some(Arc::new(log));
     }
-    let outputs = Outputs::create(arguments.html, arguments.json)?;
+    let outputs = Outputs::check(arguments.html.as_deref(), arguments.json.as_deref())?;
     let host = read_host(arguments.disk.as_deref(), &load)?;
 
     stop_on_signals(&load);
@@ -239,11 +240,11 @@ struct Outputs {
 }
 
 impl Outputs {
-    /// Creates the files of `--html` and `--json`.
-    fn create(html: Option<PathBuf>, json: Option<PathBuf>) -> Result<Outputs, BenchError> {
-        let html = OutputFile::create(html)?;
-        let prints_json = json.as_deref() == Some(Path::new(STDOUT));
-        let json = if prints_json { None } else { OutputFile::create(json)? };
+    /// Checks the paths of `--html` and `--json`.
+    fn check(html: Option<&Path>, json: Option<&Path>) -> Result<Outputs, BenchError> {
+        let html = check_output(html)?;
+        let prints_json = json == Some(Path::new(STDOUT));
+        let json = if prints_json { None } else { check_output(json)? };
         Ok(Outputs {
             html,
             json,
@@ -253,13 +254,18 @@ impl Outputs {
 
     /// Prints the report and its warnings, and writes the files, even if printing fails.
     fn write(self, report: &Report) -> Result<(), BenchError> {
-        let as_json = || json_line(&serde_json::to_string(report).expect("a report has only string keys"));
+        let as_json = || json_line(&report.to_json());
         let text = if self.prints_json {
             as_json()
         } else {
             report.to_string()
         };
         let printed = print(format!("{text}\n")).map_err(BenchError::Print);
+        if self.prints_json {
+            for missed in report.missed_rates() {
+                errln!("WARNING: {missed}");
+            }
+        }
         for measurement in &report.measurements {
             if let Some(doubt) = &measurement.generator.doubt {
                 errln!("WARNING: {doubt}");
@@ -267,11 +273,11 @@ impl Outputs {
         }
 
         if let Some(file) = self.json {
-            file.write(&as_json())?;
+            file.write(&as_json()).map_err(file_error(file.path()))?;
         }
         if let Some(file) = self.html {
             // The report's name is empty, because names only serve to distinguish several reports on one page.
-            file.write(&page(&[("", report)]))?;
+            file.write(&page(&[("", report)])).map_err(file_error(file.path()))?;
         }
         printed
     }
@@ -300,27 +306,10 @@ fn read_host(disk: Option<&Path>, load: &Load) -> Result<Host, BenchError> {
         .map_err(file_error(Path::new("/proc")))
 }
 
-/// A file for a result, which is created before the run. An earlier result in it stays until there is a new one.
-struct OutputFile {
-    file: File,
-    path: PathBuf,
-}
-
-impl OutputFile {
-    /// Creates the file, if its option was given.
-    fn create(path: Option<PathBuf>) -> Result<Option<OutputFile>, BenchError> {
-        let Some(path) = path else { return Ok(None) };
-        let opened = File::options().write(true).create(true).truncate(false).open(&path);
-        let file = opened.map_err(file_error(&path))?;
-        Ok(Some(OutputFile { file, path }))
-    }
-
-    fn write(mut self, text: &str) -> Result<(), BenchError> {
-        if self.file.metadata().is_ok_and(|metadata| metadata.is_file()) {
-            self.file.set_len(0).map_err(file_error(&self.path))?;
-        }
-        self.file.write_all(text.as_bytes()).map_err(file_error(&self.path))
-    }
+/// Checks the path of an output option, if that was given.
+fn check_output(path: Option<&Path>) -> Result<Option<OutputFile>, BenchError> {
+    let check = |path| OutputFile::check(path).map_err(file_error(path));
+    path.map(check).transpose()
 }
 
 /// Returns the credentials and the chroot of the benchmark's sessions.
@@ -406,8 +395,13 @@ impl ProgressLine {
         |progress| match progress {
             Progress::Phase(phase) if self.bar.is_hidden() => errln!("{phase}"),
             Progress::Phase(phase) => self.bar.set_message(phase.to_string()),
+            Progress::Steps(phase, done, Some(total)) => self.bar.set_message(format!("{phase}: {done} of {total}")),
+            Progress::Steps(phase, done, None) => self.bar.set_message(format!("{phase}: {done}")),
             Progress::Second(second) => self.bar.set_message(format!("measuring: {second}")),
-            Progress::Tried(rate, p99) => self.print(&format!("{rate:.0}/s: p99 {:.3} ms", p99.as_secs_f64() * 1e3)),
+            Progress::Tried(rate, p99, answers) => {
+                let p99_ms = p99.as_secs_f64() * 1e3;
+                self.print(&format!("{rate:.0}/s: p99 {}{p99_ms:.3} ms", mark(0.99, answers)));
+            }
             Progress::Joined(number, count) => self.print(&format!("this is generator {number} of {count}")),
         }
     }

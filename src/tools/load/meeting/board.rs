@@ -14,7 +14,7 @@ use proto::record::{GetChildrenRequest, GetChildrenResponse, GetDataResponse, Re
 use super::error::MeetingError;
 use crate::plan::{Access, Load, LoadError};
 use crate::session::{Lost, NO_NODE, NODE_EXISTS, OK, RawReply, Session, record};
-use crate::session_pool::{SessionPool, SessionTasks, with_timeout};
+use crate::session_pool::{SessionPool, SessionTasks};
 use crate::template::{EPHEMERAL, PERSISTENT, children, create, delete, get};
 
 /// The length of each part of a note but the last. It is below any usual `jute.maxbuffer`.
@@ -182,7 +182,7 @@ impl Board {
                 }
             }
         };
-        with_timeout(repeat).await
+        self.pool.servers.replies.wait(repeat).await?
     }
 
     fn session(&self) -> &Session {

@@ -1,10 +1,14 @@
 //! Creates the znodes on which a benchmark operates, and deletes them afterwards.
+//!
+//! The requests go over all of a thread's sessions at once, and in any order. The client's `Pipeline` is for the ordered
+//! requests of one `Client`, so it is not used here.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use proto::record::{GetChildrenResponse, Request};
 
-use super::{SessionPool, VALUE_OFFSETS, with_timeout};
+use super::{SessionPool, VALUE_OFFSETS};
 use crate::plan::LoadError;
 use crate::session::{Lost, NO_NODE, OK, RawReply, record};
 use crate::template::{PERSISTENT, children, create, delete, sync};
@@ -29,7 +33,7 @@ impl SessionPool {
     /// If a server rejects a request or a connection is lost.
     pub(crate) async fn create_directories(&self) -> Result<(), LoadError> {
         let create_parent = create(self.tree.parent().to_owned(), &[], PERSISTENT);
-        let reply = with_timeout(self.sessions[0].session.request(&create_parent)).await?;
+        let reply = self.request(&create_parent).await?;
         match reply.code {
             OK => {}
             NO_NODE => return Err(LoadError::NoChroot),
@@ -47,8 +51,7 @@ impl SessionPool {
     /// # Errors
     /// The same as `create_directories`.
     pub(crate) async fn create_nodes(&self) -> Result<(), LoadError> {
-        self.request_all(NO_VALUES, [create(self.watched(), &[], PERSISTENT)])
-            .await?;
+        expect_success(&self.request(&create(self.watched(), &[], PERSISTENT)).await?)?;
         let value_len_max = self.values.len() - VALUE_OFFSETS;
         let requests = self.share.of(self.tree.nodes() as usize).map(|node| {
             let node = node as u32;
@@ -74,7 +77,10 @@ impl SessionPool {
             replies.push(pooled.session.post(&request));
             pooled.session.flush();
         }
-        with_timeout(expect_success(replies)).await
+        for reply in replies {
+            expect_success(&self.receive(reply).await?)?;
+        }
+        Ok(())
     }
 
     /// Deletes all znodes of the benchmark. One thread of a run does this.
@@ -94,7 +100,7 @@ impl SessionPool {
     async fn clear_once(&self) -> Result<(), LoadError> {
         let parent = self.tree.parent().to_owned();
         // This session's server may not have applied the other sessions' writes yet.
-        with_timeout(self.sessions[0].session.request(&sync(parent.clone()))).await?;
+        self.request(&sync(parent.clone())).await?;
         let mut levels = self.directories();
         levels.insert(0, vec![parent.clone()]);
         for level in levels.iter().rev() {
@@ -119,7 +125,7 @@ impl SessionPool {
 
         let mut paths = Vec::new();
         for (directory, list) in directories.iter().zip(lists) {
-            let reply = with_timeout(list).await?;
+            let reply = self.receive(list).await?;
             if reply.code != NO_NODE {
                 let names = record::<GetChildrenResponse<'_>>(&reply)?.children;
                 paths.extend(names.iter().map(|name| format!("{directory}/{name}")));
@@ -152,19 +158,28 @@ impl SessionPool {
                 session.flush();
             }
 
-            with_timeout(expect_success(replies)).await?;
+            for reply in replies {
+                expect_success(&self.receive(reply).await?)?;
+                self.steps_done.fetch_add(1, Ordering::Relaxed);
+            }
         }
+    }
+
+    /// Sends one request on the first session, and waits for its reply.
+    async fn request(&self, request: &Request<'_>) -> Result<RawReply, LoadError> {
+        self.receive(self.sessions[0].session.request(request)).await
+    }
+
+    /// Waits for one reply.
+    async fn receive(&self, reply: impl Future<Output = Result<RawReply, Lost>>) -> Result<RawReply, LoadError> {
+        Ok(self.servers.replies.wait(reply).await??)
     }
 }
 
-/// Waits for all replies, and fails at the first error.
-async fn expect_success(replies: Vec<impl Future<Output = Result<RawReply, Lost>>>) -> Result<(), LoadError> {
-    for reply in replies {
-        match reply.await?.code {
-            // An ephemeral znode is already gone if its session has expired.
-            OK | NO_NODE => {}
-            code => return Err(LoadError::Refused(code)),
-        }
+fn expect_success(reply: &RawReply) -> Result<(), LoadError> {
+    match reply.code {
+        // An ephemeral znode is already gone if its session has expired.
+        OK | NO_NODE => Ok(()),
+        code => Err(LoadError::Refused(code)),
     }
-    Ok(())
 }

@@ -127,8 +127,8 @@ pub(super) struct Options {
     #[arg(long, value_name = "LEVELS")]
     #[serde(deserialize_with = "parse_value")]
     depth: Option<NonZeroU32>,
-    /// How znodes are chosen: uniform; zipf (also zipf=EXPONENT), which makes a few znodes much more popular; or latest,
-    /// which does so for the newest ones. [default: uniform]
+    /// How znodes are chosen: uniform; zipf (also zipf=EXPONENT), which makes a few znodes much more popular; latest,
+    /// which does so for the newest ones; or ycsb, the scrambled Zipf distribution of YCSB. [default: uniform]
     #[arg(long, value_name = "DISTRIBUTION")]
     #[serde(deserialize_with = "parse_value")]
     keys: Option<KeyDistribution>,
@@ -474,6 +474,13 @@ mod tests {
     fn the_paper_preset_has_a_mix_for_each_share_of_reads() {
         // The paper's experiment goes from 0 % to 100 % reads, in steps of 10 %.
         assert_eq!(Options::preset("paper").load().unwrap().mixes.len(), 11);
+    }
+
+    #[test]
+    fn the_ycsb_presets_choose_keys_as_ycsb_does() {
+        let keys = |name| Options::preset(name).load().unwrap().keys.to_string();
+        let names = ["ycsb-a", "ycsb-b", "ycsb-c", "ycsb-d"];
+        assert_eq!(names.map(keys), ["ycsb", "ycsb", "ycsb", "latest"]);
     }
 
     #[test]
