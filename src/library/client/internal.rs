@@ -5,12 +5,12 @@ pub use crate::core::{Action, Core, Failure, Reply, RequestId, SessionConfig, fu
 pub use crate::error::describe_code;
 pub use crate::handle::Attempts;
 pub use crate::injected_bug::InjectedClientBug;
-pub use crate::kinds::StatAndKind;
+pub use crate::kinds::{StatAndKind, reported_kind};
 pub use crate::pages::Page;
 pub use crate::pipeline::{Pipeline, WriteFailure, Written};
 pub use crate::servers::Servers;
 pub use crate::wrong_port::{Diagnosis, Port, diagnose};
-pub use crate::znodes::{MultiError, decoded, delete, set};
+pub use crate::znodes::{MultiError, decoded, delete, owned_acl, set};
 
 /// The member list that a server reports on its client port.
 pub mod roster {
@@ -27,4 +27,9 @@ pub mod transport {
     pub use crate::transport::{Stream, process_wide};
     #[cfg(feature = "tls")]
     pub use crate::transport::{enable, explain, server_name, settings};
+}
+
+/// The pipelined traversal of a subtree.
+pub mod walk {
+    pub use crate::walk::{Visit, Walk, WalkDetail, WalkStep, order};
 }

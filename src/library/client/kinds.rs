@@ -4,6 +4,7 @@
 
 use proto::jute::decode;
 use proto::record::{ExistsRequest, ExistsResponse, KIND_MARKER, KindResponse, Request, Stat};
+use tree::owner::Owner;
 
 use crate::core::Reply;
 use crate::error::ClientError;
@@ -18,6 +19,29 @@ pub struct StatAndKind {
     pub stat: Stat,
     /// The kind, or `None` if the server hides it.
     pub kind: Option<KindResponse>,
+}
+
+impl StatAndKind {
+    /// Decodes the reply to an `exists` request about `path`.
+    pub(crate) fn decode(record: &[u8], path: &str) -> Result<StatAndKind, ClientError> {
+        let (response, trailer) = decode_start::<ExistsResponse>(record, path)?;
+        Ok(StatAndKind {
+            stat: response.stat,
+            kind: decode(trailer).ok(),
+        })
+    }
+}
+
+/// Returns a znode's kind, or `None` if the server hides it.
+pub fn reported_kind(found: &StatAndKind) -> Option<Owner> {
+    let session = found.stat.ephemeral_owner;
+    match &found.kind {
+        _ if session != 0 => Some(Owner::Session(session)),
+        None => None,
+        Some(kind) if kind.is_container => Some(Owner::Container),
+        Some(kind) if kind.ttl_ms != 0 => Some(Owner::Ttl(kind.ttl_ms)),
+        Some(_) => Some(Owner::None),
+    }
 }
 
 #[doc(hidden)]
@@ -43,10 +67,5 @@ impl Client {
 
 /// Decodes the reply about `path`. There is no reply if the znode does not exist.
 fn stat_and_kind(reply: Option<Reply>, path: &str) -> Result<Option<StatAndKind>, ClientError> {
-    let Some(reply) = reply else { return Ok(None) };
-    let (response, trailer) = decode_start::<ExistsResponse>(&reply.record, path)?;
-    Ok(Some(StatAndKind {
-        stat: response.stat,
-        kind: decode(trailer).ok(),
-    }))
+    reply.map(|reply| StatAndKind::decode(&reply.record, path)).transpose()
 }

@@ -37,6 +37,7 @@ mod sockets;
 pub mod survey;
 mod threads;
 mod transport;
+mod walk;
 mod watch_flag;
 mod watcher;
 mod watches;

@@ -10,7 +10,6 @@ use proto::jute::{Reader, Record, encode};
 use proto::record::{ChildPage, GetChildren2Response, GetChildrenRequest, GetChildrenResponse, Request, Stat};
 use tree::code::Code;
 
-use crate::core::Reply;
 use crate::error::ClientError;
 use crate::handle::Client;
 use crate::watch_flag::NO_WATCH;
@@ -33,6 +32,12 @@ pub struct Page {
 }
 
 impl Page {
+    /// Decodes the reply to a `getChildren` request for the first page of `path`, or for its whole list.
+    pub(crate) fn decode_first(record: &[u8], path: &str) -> Result<Page, ClientError> {
+        let (response, trailer) = decode_start::<GetChildrenResponse<'_>>(record, path)?;
+        Ok(Page::new(response.children, FROM_START, trailer))
+    }
+
     /// Builds the page after the name `after` from a reply's names, and the bytes that follow its record.
     fn new(names: Vec<Cow<'_, str>>, after: &str, trailer: &[u8]) -> Page {
         let mut names: Vec<String> = names
@@ -49,28 +54,6 @@ impl Page {
 
 #[doc(hidden)]
 impl Client {
-    /// Reads a short first page of each znode's children. A result is `None` if its znode does not exist.
-    ///
-    /// # Errors
-    /// A result is an error if the server rejects that request.
-    pub async fn first_pages(&self, paths: &[String], watch: bool) -> Vec<Result<Option<Page>, ClientError>> {
-        let request = |path| {
-            Request::GetChildren(GetChildrenRequest {
-                path: Cow::Borrowed(path),
-                watch,
-            })
-        };
-        let requests: Vec<Request<'_>> = paths.iter().map(String::as_str).map(request).collect();
-        let suffix = encode(&ChildPage {
-            after: FROM_START.into(),
-            len_max: SHORT_PAGE_BYTES,
-        });
-
-        let replies = self.read_all_with(&requests, &suffix, paths).await;
-        let replies = replies.into_iter().zip(paths);
-        replies.map(|(reply, path)| first_page(reply?, path)).collect()
-    }
-
     /// Reads the page of a znode's children that follows the name `after`, and the znode's stat. Returns `None` if the
     /// znode does not exist.
     ///
@@ -103,11 +86,12 @@ impl Client {
     }
 }
 
-/// Decodes the reply to a request for the first page of `path`. There is no reply if the znode does not exist.
-fn first_page(reply: Option<Reply>, path: &str) -> Result<Option<Page>, ClientError> {
-    let Some(reply) = reply else { return Ok(None) };
-    let (response, trailer) = decode_start::<GetChildrenResponse<'_>>(&reply.record, path)?;
-    Ok(Some(Page::new(response.children, FROM_START, trailer)))
+/// Returns the suffix with which a `getChildren` request asks for a short first page.
+pub(crate) fn short_first_page() -> Vec<u8> {
+    encode(&ChildPage {
+        after: FROM_START.into(),
+        len_max: SHORT_PAGE_BYTES,
+    })
 }
 
 /// Decodes the record at the start of a reply, and returns the bytes after it too.

@@ -1,26 +1,20 @@
 //! Deletes a subtree, children first, in batches.
 //!
-//! A pass lists and deletes the subtree depth-first. If other clients add znodes meanwhile, another pass follows. For
-//! each level of the tree, a pass holds one page each of the children of at most [`LISTS_MAX`] znodes.
-
-use std::mem::take;
+//! A pass walks and deletes the subtree depth-first. If other clients add znodes meanwhile, another pass follows.
 
 use proto::record::{DeleteRequest, Request};
 use tree::code::Code;
 
 use crate::error::{ClientError, REQUEST_TOO_LARGE};
 use crate::handle::Client;
-use crate::pages::Page;
 use crate::path::{is_reserved, join, validate};
-use crate::watch_flag::NO_WATCH;
+use crate::walk::{Walk, WalkDetail, WalkStep};
 use crate::znodes::{ANY_VERSION, MultiError, delete};
 
 /// The default number of znodes in one transaction.
 const BATCH_LEN: usize = 100;
 /// The total length of paths at which a batch is sent, far below the default `jute.maxbuffer`.
 const BATCH_BYTES: usize = 128 << 10;
-/// The most znodes that are listed at once.
-const LISTS_MAX: usize = 200;
 /// The most passes over a subtree to which other clients keep adding znodes.
 const PASSES_MAX: usize = 10;
 
@@ -57,8 +51,8 @@ impl Client {
         for _ in 0..PASSES_MAX {
             let mut pass = Pass {
                 client: self,
-                unlisted: vec![path.to_owned()],
-                listed: Vec::new(),
+                root: path,
+                walk: Walk::new(self, path, WalkDetail::Names),
                 is_complete: true,
             };
 
@@ -77,11 +71,8 @@ impl Client {
 /// One traversal of the subtree.
 struct Pass<'c> {
     client: &'c Client,
-    /// The paths that are listed next.
-    unlisted: Vec<String>,
-    /// A stack of the znodes that were listed but are not yet in a batch. Each comes with the names of its children
-    /// that the pass has not visited yet, in reverse order. A child is above its parent.
-    listed: Vec<(String, Page)>,
+    root: &'c str,
+    walk: Walk,
     /// Whether this pass can delete the whole subtree. It becomes false when a delete fails with `NotEmpty`, because
     /// the znode has a child that the pass has not seen.
     is_complete: bool,
@@ -93,42 +84,20 @@ impl Pass<'_> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while batch.len() < len_max && bytes < BATCH_BYTES {
-            self.list().await?;
-            let Some((path, mut page)) = self.listed.pop() else {
-                break;
-            };
-            if !page.names.is_empty() {
-                // Descend into the next children. Their parent stays on the stack.
-                let first = page.names.len().saturating_sub(LISTS_MAX);
-                self.unlisted = page.names.drain(first..).map(|name| join(&path, &name)).collect();
-                self.listed.push((path, page));
-            } else if let Some(after) = page.next_after {
-                let page = self.client.next_page(&path, &after).await?;
-                self.push(path, page);
-            } else {
+            let below = match self.walk.next().await? {
+                Some(WalkStep::Enter(_)) => continue,
                 // All children are in this batch or in an earlier one, so the znode can follow them.
-                bytes += self.client.root().absolute(&path).len();
-                batch.push(path);
-            }
+                Some(WalkStep::Leave(below)) => below,
+                None => break,
+            };
+            let path = match below.strip_prefix('/') {
+                Some(below) => join(self.root, below),
+                None => self.root.to_owned(),
+            };
+            bytes += self.client.root().absolute(&path).len();
+            batch.push(path);
         }
         Ok(if batch.is_empty() { None } else { Some(batch) })
-    }
-
-    /// Moves the unlisted znodes that still exist to the stack.
-    async fn list(&mut self) -> Result<(), ClientError> {
-        let paths = take(&mut self.unlisted);
-        let pages = self.client.first_pages(&paths, NO_WATCH).await;
-        for (path, page) in paths.into_iter().zip(pages) {
-            if let Some(page) = page? {
-                self.push(path, page);
-            }
-        }
-        Ok(())
-    }
-
-    fn push(&mut self, path: String, mut page: Page) {
-        page.names.reverse();
-        self.listed.push((path, page));
     }
 
     /// Deletes the znodes in one transaction if possible, and returns how many were deleted.

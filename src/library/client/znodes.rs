@@ -130,7 +130,8 @@ fn check_results(results: &[MultiResult<'_>]) -> Result<(), MultiError> {
     Ok(())
 }
 
-fn into_owned_acl(acl: Acl<'_>) -> Acl<'static> {
+/// Converts an ACL entry to one that owns its strings.
+pub fn owned_acl(acl: Acl<'_>) -> Acl<'static> {
     let owned = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
     let id = Id {
         scheme: acl.id.scheme.map(owned),
@@ -266,7 +267,7 @@ impl Client {
             return Ok(None);
         };
         let response: GetAclResponse<'_> = decoded(&reply.record, path)?;
-        let acl = response.acl.into_iter().map(into_owned_acl).collect();
+        let acl = response.acl.into_iter().map(owned_acl).collect();
         Ok(Some((acl, response.stat)))
     }
 

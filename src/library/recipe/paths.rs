@@ -29,3 +29,8 @@ pub(crate) fn absolute(root: &str, below: &str) -> String {
         child(root, below)
     }
 }
+
+/// Makes the path of a znode in the subtree at `root` relative to that root.
+pub(crate) fn relative<'p>(root: &str, path: &'p str) -> &'p str {
+    path.strip_prefix(root).unwrap_or_default().trim_start_matches('/')
+}

@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 
+use client::internal::walk::{Visit, Walk, WalkDetail};
 use client::{Client, ClientError, Znode};
 
-use crate::paths::{SUBTREE_ROOT, absolute, or_root, validate};
-use crate::reads::{SET_WATCH, children_requests, data_requests, decode_children, decode_znode};
+use crate::paths::{SUBTREE_ROOT, or_root, validate, without_outer_slashes};
+use crate::reads::SET_WATCH;
 
 /// The znodes of a subtree, by their path relative to its root, without a leading slash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,22 +55,23 @@ fn differs(old: &Znode, new: &Znode) -> bool {
     old.stat.czxid != new.stat.czxid || old.stat.mzxid != new.stat.mzxid || old.data != new.data
 }
 
-/// Lists the children of `parents`. All paths are relative to `root`.
-async fn list_children(
-    client: &Client,
-    root: &str,
-    parents: &[String],
-    watch: bool,
-) -> Result<Vec<String>, ClientError> {
-    let paths: Vec<String> = parents.iter().map(|parent| absolute(root, parent)).collect();
-    let replies = client.read_all(&children_requests(&paths, watch), &paths).await;
+/// Prepares a walk that reads the data of `root` and of the znodes below it. If `watch` is true, it sets watches.
+pub(crate) fn walk_subtree(client: &Client, root: &str, depth: Depth, watch: bool) -> Walk {
+    let whole = Walk::new(client, root, WalkDetail::Contents);
+    let walk = match depth {
+        Depth::One => whole.down_to(1),
+        Depth::All => whole,
+    };
+    if watch { walk.watching() } else { walk }
+}
 
-    let mut children = Vec::new();
-    for ((parent, path), reply) in parents.iter().zip(&paths).zip(replies) {
-        let Some(reply) = reply? else { continue };
-        children.extend(decode_children(&reply.record, path, parent)?);
-    }
-    Ok(children)
+/// Converts a visit to a path without a leading slash, and the znode at that path.
+pub(crate) fn visited_znode(visit: Visit) -> (String, Znode) {
+    let znode = Znode {
+        data: visit.data.unwrap_or_default(),
+        stat: visit.stat,
+    };
+    (without_outer_slashes(&visit.path).to_owned(), znode)
 }
 
 impl View {
@@ -98,17 +100,12 @@ impl View {
         }
 
         let mut nodes = BTreeMap::new();
-        let mut parents = vec![SUBTREE_ROOT.to_owned()];
-        while !parents.is_empty() {
-            let children = list_children(client, root, &parents, watch).await?;
-            let paths: Vec<String> = children.iter().map(|child| absolute(root, child)).collect();
-            let replies = client.read_all(&data_requests(&paths, watch), &paths).await;
-            for ((child, path), reply) in children.iter().zip(&paths).zip(replies) {
-                // The znode was deleted after it was listed.
-                let Some(reply) = reply? else { continue };
-                nodes.insert(child.clone(), decode_znode(&reply.record, path)?);
+        let mut walk = walk_subtree(client, root, depth, watch);
+        while let Some(visit) = walk.next_node().await? {
+            let (path, znode) = visited_znode(visit);
+            if path != SUBTREE_ROOT {
+                nodes.insert(path, znode);
             }
-            parents = if depth == Depth::All { children } else { Vec::new() };
         }
         Ok(View(nodes))
     }

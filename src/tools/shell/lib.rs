@@ -19,6 +19,7 @@ pub mod member_survey;
 pub mod operations;
 mod options;
 mod overlap;
+mod progress;
 mod reading;
 pub mod records;
 mod sequence;

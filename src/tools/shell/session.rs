@@ -14,8 +14,9 @@ use proto::record::{Request, Stat};
 use serde_json::{Value, json};
 
 use crate::failure::CliError;
+use crate::progress::{Counting, ReadProgress};
 use crate::show::{base64, one_line};
-use crate::walk::{Visit, Walk, WalkDetail};
+use crate::walk::{Visit, Walk, WalkDetail, WalkStep};
 use crate::watch_flag::NO_WATCH;
 
 /// How long a command waits for an ensemble that does not respond.
@@ -40,6 +41,8 @@ pub struct Cli {
     /// Whether long values and lists are truncated. Only the interactive shell does that, because a terminal such as
     /// that of `docker exec -t` may lead to a file.
     pub shortens_output: bool,
+    /// The count of the znodes that the current command has read.
+    pub(crate) progress: ReadProgress,
 }
 
 /// The location of a znode, on the current ensemble or on another one.
@@ -82,9 +85,7 @@ impl ZnodeLocation {
 
     /// Starts a walk of the subtree. It is empty if the node does not exist.
     pub(super) async fn walk(&self, detail: WalkDetail) -> Result<Walk, CliError> {
-        Walk::new(&self.client, &self.path, detail)
-            .await
-            .map_err(|error| self.map_error(error))
+        Ok(Walk::new(&self.client, &self.path, detail))
     }
 
     /// Returns the next znode of a walk of this subtree, or `None` at its end.
@@ -137,6 +138,7 @@ impl Cli {
             as_json,
             is_terminal,
             shortens_output: false,
+            progress: ReadProgress::default(),
         }
     }
 
@@ -173,6 +175,7 @@ impl Cli {
 
     /// Like [`print`](Cli::print), for several lines or a znode's data. The caller must escape the names in `text`.
     pub(super) fn print_text(&self, text: impl Display, json: impl FnOnce() -> Value) {
+        self.progress.before_output();
         if self.as_json {
             print_json(&json());
         } else {
@@ -209,7 +212,22 @@ impl Cli {
 
     /// Returns the next znode of a walk on the current ensemble, or `None` at its end.
     pub(super) async fn next_node(&self, walk: &mut Walk) -> Result<Option<Visit>, CliError> {
+        self.progress.on_znode();
         walk.next_node().await.map_err(|error| self.map_error(error))
+    }
+
+    /// Returns the next step of a walk on the current ensemble, or `None` at its end.
+    pub(super) async fn next_step(&self, walk: &mut Walk) -> Result<Option<WalkStep>, CliError> {
+        let step = walk.next().await.map_err(|error| self.map_error(error))?;
+        if let Some(WalkStep::Enter(_)) = step {
+            self.progress.on_znode();
+        }
+        Ok(step)
+    }
+
+    /// Shows on a terminal how many znodes the command's walks have read, until the result is dropped.
+    pub(super) fn show_progress(&self) -> Counting<'_> {
+        self.progress.start(self.as_json)
     }
 
     /// Returns the location of a path that the user typed. Fails if the znode does not exist.

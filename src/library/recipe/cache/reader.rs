@@ -21,10 +21,10 @@ use ids::Millis;
 use super::batch::{Batch, ZnodeState};
 use super::census::{Census, Count, PendingContents};
 use super::{ROUNDS_MAX, Snapshot};
-use crate::paths::{SUBTREE_ROOT, absolute};
-use crate::reads::{SET_WATCH, children_requests, data_requests, decode_children, decode_znode};
+use crate::paths::{SUBTREE_ROOT, absolute, relative};
+use crate::reads::{SET_WATCH, data_requests, decode_znode};
 use crate::recovery::lacks_persistent_watches;
-use crate::view::Depth;
+use crate::view::{Depth, visited_znode, walk_subtree};
 
 /// The interval between checks for changes that cause no event.
 pub(super) const RECHECK_INTERVAL_MS: i64 = 5_000;
@@ -50,14 +50,6 @@ pub(super) struct Reader<'a> {
     round_min_ms: Option<i64>,
     /// When the last round began.
     counted_at: Millis,
-}
-
-/// The children of several znodes.
-#[derive(Default)]
-struct Listing {
-    children: Vec<String>,
-    /// The parents that have become unreadable since their data was read.
-    denied: Vec<String>,
 }
 
 /// How the reader learns of changes.
@@ -234,8 +226,7 @@ impl<'a> Reader<'a> {
                         self.needs_full_read = true;
                         continue;
                     };
-                    let below = event.path.strip_prefix(self.root).unwrap_or_default();
-                    let below = below.trim_start_matches('/');
+                    let below = relative(self.root, &event.path);
                     if self.depth == Depth::All || !below.contains('/') {
                         self.stale.insert(below.to_owned());
                     }
@@ -254,7 +245,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads the whole subtree, one level at a time.
+    /// Reads the whole subtree.
     async fn read_subtree(&self) -> Result<BTreeMap<String, ZnodeState>, ClientError> {
         // A new session may be on a server that is behind what the cache has already published.
         match self.client.sync(self.root).await {
@@ -271,30 +262,21 @@ impl<'a> Reader<'a> {
         }
 
         let mut znodes = BTreeMap::new();
-        let mut level = vec![SUBTREE_ROOT.to_owned()];
-        while !level.is_empty() {
-            let states = self.read_znodes(level).await?;
-            let parents: Vec<&str> = states
-                .iter()
-                .filter(|(path, state)| self.must_list(path, state))
-                .map(|(path, _)| &**path)
-                .collect();
-            let Listing { children, denied } = self.list(&parents).await?;
-            znodes.extend(states);
-            znodes.extend(denied.into_iter().map(|path| (path, ZnodeState::Denied)));
-            level = children;
+        znodes.insert(SUBTREE_ROOT.to_owned(), ZnodeState::Absent);
+        let mut walk = walk_subtree(self.client, self.root, self.depth, self.uses_one_time_watches());
+        loop {
+            match walk.next_node().await {
+                Ok(Some(visit)) => {
+                    let (path, znode) = visited_znode(visit);
+                    znodes.insert(path, ZnodeState::Present(znode));
+                }
+                Ok(None) => return Ok(znodes),
+                Err(ClientError::Refused { code, path }) if code == Code::NoAuth.to_i32() => {
+                    znodes.insert(relative(self.root, &path).to_owned(), ZnodeState::Denied);
+                }
+                Err(error) => return Err(error),
+            }
         }
-        Ok(znodes)
-    }
-
-    /// Returns whether the children of the znode at `path` must be listed.
-    fn must_list(&self, path: &str, state: &ZnodeState) -> bool {
-        let ZnodeState::Present(znode) = state else {
-            return false;
-        };
-        let is_within_depth = self.depth == Depth::All || path.is_empty();
-        // An empty list needs a one-time watch too.
-        is_within_depth && (znode.stat.num_children > 0 || self.uses_one_time_watches())
     }
 
     async fn read_znodes(&self, znodes: Vec<String>) -> Result<Vec<(String, ZnodeState)>, ClientError> {
@@ -313,23 +295,6 @@ impl<'a> Reader<'a> {
             states.push((below, state));
         }
         Ok(states)
-    }
-
-    async fn list(&self, parents: &[&str]) -> Result<Listing, ClientError> {
-        let paths: Vec<_> = parents.iter().map(|below| self.path(below)).collect();
-        let requests = children_requests(&paths, self.uses_one_time_watches());
-        let replies = self.client.read_all(&requests, &paths).await;
-
-        let mut listing = Listing::default();
-        for ((parent, path), reply) in parents.iter().zip(&paths).zip(replies) {
-            match reply {
-                Ok(Some(reply)) => listing.children.extend(decode_children(&reply.record, path, parent)?),
-                Ok(None) => {}
-                Err(error) if error.is(Code::NoAuth) => listing.denied.push((*parent).to_owned()),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(listing)
     }
 
     fn path(&self, below: &str) -> String {

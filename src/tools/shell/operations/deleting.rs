@@ -7,9 +7,9 @@ use serde_json::json;
 use tree::code::Code;
 
 use super::nodes;
-use crate::copier::progress;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
+use crate::progress::progress;
 use crate::session::{Cli, ZnodeLocation};
 use crate::walk::WalkDetail;
 
@@ -50,10 +50,10 @@ async fn remove(cli: &Cli, args: &ParsedArgs, location: &ZnodeLocation) -> Resul
     if args.has("n") {
         let print = |name: &str| cli.print(name, || json!({ "path": name }));
         let extent = if args.has("r") { Extent::Subtree } else { Extent::Znode };
-        let count = check_deletable(location, extent, print).await?;
+        let count = check_deletable(cli, location, extent, print).await?;
         errln!("{count} nodes would be deleted");
     } else if args.has("r") {
-        let count = delete_all(location, BATCH_LEN_DEFAULT).await?;
+        let count = delete_all(cli, location, BATCH_LEN_DEFAULT).await?;
         cli.report(
             format_args!("{count} nodes deleted"),
             || json!({ "path": location.name(""), "deleted": count }),
@@ -68,7 +68,7 @@ async fn remove(cli: &Cli, args: &ParsedArgs, location: &ZnodeLocation) -> Resul
 pub(super) async fn deleteall(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let batch_len = args.number("b")?.unwrap_or(BATCH_LEN_DEFAULT).clamp(1, BATCH_LEN_MAX);
     let location = cli.resolve(&args.words[0])?;
-    delete_all(&location, batch_len).await?;
+    delete_all(cli, &location, batch_len).await?;
     Ok(())
 }
 
@@ -86,7 +86,12 @@ enum Extent {
 ///
 /// The check fails if the znode at `location` is reserved for the servers, does not exist, or has children although
 /// `extent` excludes them. It also fails if a part of the subtree cannot be listed.
-async fn check_deletable(location: &ZnodeLocation, extent: Extent, on_path: impl Fn(&str)) -> Result<u64, CliError> {
+async fn check_deletable(
+    cli: &Cli,
+    location: &ZnodeLocation,
+    extent: Extent,
+    on_path: impl Fn(&str),
+) -> Result<u64, CliError> {
     // `absolute` and `name` take a path relative to `location`, so `""` means the znode at `location` itself.
     if is_reserved(&location.absolute("")) {
         let name = location.name("");
@@ -95,6 +100,7 @@ async fn check_deletable(location: &ZnodeLocation, extent: Extent, on_path: impl
         );
     }
 
+    let _progress = cli.show_progress();
     let mut walk = location.walk(WalkDetail::Names).await?;
     let mut count = 0;
     while let Some(visit) = location.next_node(&mut walk).await? {
@@ -102,6 +108,7 @@ async fn check_deletable(location: &ZnodeLocation, extent: Extent, on_path: impl
             return Err(CliError::refused(Code::NotEmpty.to_i32(), &location.name("")));
         }
         on_path(&location.name(&visit.path));
+        cli.progress.on_znode();
         count += 1;
     }
     // The walk includes its root, so it is empty only if the znode at `location` does not exist.
@@ -109,8 +116,8 @@ async fn check_deletable(location: &ZnodeLocation, extent: Extent, on_path: impl
 }
 
 /// Deletes a subtree, children first, and returns the number of deleted znodes.
-async fn delete_all(location: &ZnodeLocation, batch_len: usize) -> Result<u64, CliError> {
-    check_deletable(location, Extent::Subtree, |_| {}).await?;
+async fn delete_all(cli: &Cli, location: &ZnodeLocation, batch_len: usize) -> Result<u64, CliError> {
+    check_deletable(cli, location, Extent::Subtree, |_| {}).await?;
     let bar = progress("deleted");
     let deleted = location
         .client

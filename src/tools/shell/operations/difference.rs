@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use futures_lite::future;
 use serde_json::json;
 
 use crate::failure::CliError;
@@ -49,6 +50,7 @@ pub(super) async fn diff(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
 
 /// Merges two walks by path. Fails if the subtrees differ, or one of them does not exist.
 async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocation) -> Result<(), CliError> {
+    let _progress = cli.show_progress();
     let mut first = DiffSide::new(first).await?;
     let mut second = DiffSide::new(second).await?;
     let missing = [&first, &second]
@@ -58,6 +60,7 @@ async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocat
 
     let mut count = 0u64;
     while let Some(ordering) = compare_positions(&first, &second) {
+        cli.progress.on_znode();
         match ordering {
             Ordering::Less => {
                 print_one_sided(cli, "-", &mut first).await?;
@@ -100,8 +103,9 @@ fn compare_positions(first: &DiffSide<'_>, second: &DiffSide<'_>) -> Option<Orde
 async fn print_if_changed(cli: &Cli, first: &mut DiffSide<'_>, second: &mut DiffSide<'_>) -> Result<bool, CliError> {
     let left = first.take();
     let right = second.take();
-    first.step().await?;
-    second.step().await?;
+    let (first_stepped, second_stepped) = future::zip(first.step(), second.step()).await;
+    first_stepped?;
+    second_stepped?;
 
     let aspects = differing_aspects(&left, &right);
     if aspects.is_empty() {

@@ -6,7 +6,7 @@
 //! Each line is therefore held back until the next one is known.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, IsTerminal, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufWriter, IsTerminal, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 
 use indicatif::ProgressBar;
@@ -14,9 +14,9 @@ use output::errln;
 use output::stdout::{is_output_lost, print_json};
 use output::terminal::json_line;
 
-use crate::copier::progress;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
+use crate::progress::progress;
 use crate::records::{CopiedZnode, ExportedLine, ExportedLines, ReadError, warn_of_hidden_kinds};
 use crate::session::Cli;
 use crate::walk::{WalkDetail, order};
@@ -25,6 +25,8 @@ use crate::walk::{WalkDetail, order};
 const LINE_START: &[u8] = br#"{"acl":["#;
 /// How much of a file is read at a time, in search of its last newline.
 const BLOCK_LEN: usize = 4096;
+/// How many bytes are collected for one write to a file.
+const WRITE_LEN: usize = 64 << 10;
 /// Only the owner may read a new file, because it has data and password hashes that ACLs protect.
 const FILE_MODE: u32 = 0o600;
 
@@ -45,7 +47,7 @@ enum OpenError {
 #[derive(Default)]
 struct Export {
     /// `None` for stdout.
-    file: Option<File>,
+    file: Option<BufWriter<File>>,
     /// The newest line, which is not written yet.
     held: Option<ExportedLine>,
 }
@@ -122,10 +124,7 @@ impl Export {
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(FILE_MODE);
         match options.open(name) {
-            Ok(file) => Ok(Export {
-                file: Some(file),
-                held: None,
-            }),
+            Ok(file) => Ok(Export::with_file(file, None)),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(OpenError::Exists),
             Err(error) => Err(error.into()),
         }
@@ -165,7 +164,14 @@ impl Export {
 
         file.set_len(line_start(&file, whole_len.saturating_sub(1))?)?;
         file.seek(SeekFrom::End(0))?;
-        Ok(Some(Export { file: Some(file), held }))
+        Ok(Some(Export::with_file(file, held)))
+    }
+
+    fn with_file(file: File, held: Option<ExportedLine>) -> Export {
+        Export {
+            file: Some(BufWriter::with_capacity(WRITE_LEN, file)),
+            held,
+        }
     }
 
     /// Adds a znode, and writes the line before it.
@@ -186,10 +192,11 @@ impl Export {
         if let Some(line) = self.held.take() {
             self.write(&ExportedLine { is_last: true, ..line })?;
         }
-        match self.file {
-            Some(file) => file.sync_all().map_err(|error| write_failed(&error)),
-            None => Ok(()),
-        }
+        let Some(mut file) = self.file else {
+            return Ok(());
+        };
+        let synced = file.flush().and_then(|()| file.get_ref().sync_all());
+        synced.map_err(|error| write_failed(&error))
     }
 
     fn write(&mut self, line: &ExportedLine) -> Result<(), CliError> {

@@ -49,11 +49,16 @@ pub(super) async fn tree(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         usize::MAX
     };
     let location = cli.existing(typed_path).await?;
-    let mut walk = location.walk(WalkDetail::Stat).await?.at_most(children_max);
+    let _progress = cli.show_progress();
+    let mut walk = location
+        .walk(WalkDetail::Stat)
+        .await?
+        .at_most(children_max)
+        .down_to(depth_max);
 
     // For each ancestor of the current znode, the number of children that are not printed.
     let mut left_out = Vec::new();
-    while let Some(step) = walk.next().await.map_err(|error| cli.map_error(error))? {
+    while let Some(step) = cli.next_step(&mut walk).await? {
         match step {
             WalkStep::Enter(visit) => {
                 let depth = depth(&visit.path);
@@ -63,7 +68,6 @@ pub(super) async fn tree(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
                 cli.print(format_args!("{}{name}{details}", "  ".repeat(depth)), json);
                 if depth == depth_max {
                     left_out.push(visit.child_count());
-                    walk.skip();
                 } else {
                     left_out.push(visit.child_count().saturating_sub(children_max));
                 }
@@ -71,6 +75,7 @@ pub(super) async fn tree(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
             WalkStep::Leave(path) => {
                 let more = left_out.pop().unwrap_or_default();
                 if more > 0 && !cli.as_json {
+                    cli.progress.before_output();
                     outln!("{}… {more} more", "  ".repeat(depth(&path) + 1));
                 }
             }
@@ -102,6 +107,7 @@ pub(super) async fn du(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = args.path_or_root(0);
     let depth_max: usize = args.number("d")?.unwrap_or(1);
     let location = cli.existing(typed_path).await?;
+    let _progress = cli.show_progress();
     let mut walk = location.walk(WalkDetail::Stat).await?;
     // The totals so far for each ancestor of the current znode.
     let mut sums: Vec<Usage> = Vec::new();
@@ -109,7 +115,7 @@ pub(super) async fn du(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         outln!("{:>14} {:>10}  path", "bytes", "nodes");
     }
 
-    while let Some(step) = walk.next().await.map_err(|error| cli.map_error(error))? {
+    while let Some(step) = cli.next_step(&mut walk).await? {
         match step {
             WalkStep::Enter(visit) => {
                 let bytes = u64::try_from(visit.stat.data_length).unwrap_or(0);
@@ -166,6 +172,7 @@ pub(super) async fn find(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let size = args.value("size").map(size_filter).transpose()?;
     let pattern = args.value("name").map(glob).transpose()?;
     let location = cli.existing(typed_path).await?;
+    let _progress = cli.show_progress();
     let mut walk = location.walk(WalkDetail::Stat).await?;
     while let Some(visit) = cli.next_node(&mut walk).await? {
         let stat = &visit.stat;
@@ -190,6 +197,7 @@ pub(super) async fn grep(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         .build()
         .map_err(CliError::new)?;
     let location = cli.existing(typed_path).await?;
+    let _progress = cli.show_progress();
     let mut walk = location.walk(WalkDetail::Data).await?;
     let mut has_found = false;
     while let Some(visit) = cli.next_node(&mut walk).await? {

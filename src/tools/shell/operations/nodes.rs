@@ -349,6 +349,7 @@ async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliErro
 /// has already set the watch on the znode itself.
 async fn ls_all(cli: &Cli, typed_path: &str, watch: bool) -> Result<(), CliError> {
     let location = cli.resolve(typed_path)?;
+    let _progress = cli.show_progress();
     let mut walk = location.walk(WalkDetail::Names).await?;
     if watch {
         walk = walk.watching();

@@ -168,9 +168,7 @@ async fn check_not_nested(cli: &Cli, path: &str, typed_path: &str) -> Result<(),
         ancestor = parent(ancestor);
     }
 
-    let mut walk = Walk::new(&cli.client, &format!("{ROOT}{path}"), WalkDetail::Names)
-        .await
-        .map_err(|error| cli.map_error(error))?;
+    let mut walk = Walk::new(&cli.client, &format!("{ROOT}{path}"), WalkDetail::Names);
     while let Some(visit) = cli.next_node(&mut walk).await? {
         if !visit.path.is_empty() && visit.children.iter().any(|name| name == LIMITS) {
             let child = format!("{path}{}", visit.path);
