@@ -105,6 +105,17 @@ impl Metadata {
     }
 }
 
+/// A value that changes when a file or directory is replaced or written to. A directory's changes with its names.
+///
+/// Two writes within the resolution of the file system's clock can leave the same mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChangeMark {
+    pub(crate) metadata: Metadata,
+    pub(crate) len: u64,
+    /// The inode's time of change, in seconds and nanoseconds. Unlike the other times, no program can set it.
+    pub(crate) changed_at: (i64, i64),
+}
+
 /// A file that is open for reading, so that its contents outlast its name. [`Disk::hold`] returns it.
 #[derive(Debug)]
 pub struct HeldFile {
@@ -248,6 +259,12 @@ pub trait Disk: Clone + 'static {
     /// Like [`metadata_async`](Disk::metadata_async) for each of `paths`, at the cost of one call.
     fn metadata_of_all(&self, paths: Vec<PathBuf>) -> impl Future<Output = io::Result<Vec<io::Result<Metadata>>>> {
         async move { Ok(paths.iter().map(|path| self.metadata(path)).collect()) }
+    }
+    /// Returns the mark of each of `paths`, or `None` for one that is missing, at the cost of one call.
+    ///
+    /// Fails if a path cannot be examined, or the disk records no times.
+    fn change_marks(&self, _paths: Vec<PathBuf>) -> impl Future<Output = io::Result<Vec<Option<ChangeMark>>>> {
+        async { Err(io::ErrorKind::Unsupported.into()) }
     }
     /// Sets the access and modification times of a file or directory to the present, if the disk records times.
     fn touch(&self, _path: &Path) -> impl Future<Output = io::Result<()>> {

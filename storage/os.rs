@@ -38,7 +38,7 @@ use std::{fs, io, thread};
 use runtime::file::{unblock, unblock_read};
 use rustix::fs::{Advice, AtFlags, CWD, OFlags, Timespec, Timestamps, UTIME_NOW, fadvise, statfs, utimensat};
 
-use crate::disk::{Disk, Entry, FreeSpace, HeldFile, Metadata, OpenMode, Strategy};
+use crate::disk::{ChangeMark, Disk, Entry, FreeSpace, HeldFile, Metadata, OpenMode, Strategy};
 use crate::lock::segments::SegmentLock;
 use crate::scrub::ScrubTarget;
 use crate::sys::map::ReadMap;
@@ -198,6 +198,10 @@ impl Disk for OsDisk {
         unblock(move || Ok(paths.iter().map(|path| metadata(path)).collect())).await
     }
 
+    async fn change_marks(&self, paths: Vec<PathBuf>) -> io::Result<Vec<Option<ChangeMark>>> {
+        unblock(move || paths.iter().map(|path| change_mark(path)).collect()).await
+    }
+
     async fn touch(&self, path: &Path) -> io::Result<()> {
         unblock_at(path, touch).await
     }
@@ -269,6 +273,18 @@ impl Disk for OsDisk {
 
 fn metadata(path: &Path) -> io::Result<Metadata> {
     Ok(convert_metadata(&fs::metadata(path)?))
+}
+
+fn change_mark(path: &Path) -> io::Result<Option<ChangeMark>> {
+    let found = match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        found => found?,
+    };
+    Ok(Some(ChangeMark {
+        metadata: convert_metadata(&found),
+        len: found.len(),
+        changed_at: (found.ctime(), found.ctime_nsec()),
+    }))
 }
 
 fn convert_metadata(found: &fs::Metadata) -> Metadata {

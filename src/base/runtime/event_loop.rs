@@ -46,6 +46,8 @@ thread_local! {
 pub(crate) struct EventLoop {
     pub scheduler: Rc<Scheduler>,
     pub timers: Timers,
+    /// Timers that wake no loop. They fire only when it would otherwise go to sleep, so they delay no other work.
+    pub optional_timers: Timers,
     /// `None` on a simulated machine.
     poller: Option<Poller>,
     /// How long the loop keeps polling after its last task before it sleeps.
@@ -92,6 +94,7 @@ impl EventLoop {
         Ok(Rc::new(EventLoop {
             scheduler,
             timers,
+            optional_timers: Timers::new(None),
             poller: Some(poller),
             spin,
         }))
@@ -104,6 +107,7 @@ impl EventLoop {
         Rc::new(EventLoop {
             scheduler,
             timers,
+            optional_timers: Timers::new(None),
             poller: None,
             spin: Duration::ZERO,
         })
@@ -160,9 +164,22 @@ impl EventLoop {
             self.timers.fire(now);
             let may_sleep = now - last_busy >= self.spin && !polling::is_wanted(now);
             is_polling = !may_sleep;
+            if may_sleep {
+                self.fire_optional_timers(now);
+            }
             self.poll(may_sleep);
             self.timers.fire(Instant::now());
             self.scheduler.collect_tasks();
+        }
+    }
+
+    /// Fires the optional timers that are due, unless a task is runnable.
+    fn fire_optional_timers(&self, now: Instant) {
+        let is_due = self.optional_timers.earliest().is_some_and(|at| at <= now);
+        if is_due && !self.scheduler.has_work() {
+            self.optional_timers.fire(now);
+            // Their tasks are about to cancel the timers that would have woken the loop.
+            self.timers.set_again();
         }
     }
 

@@ -46,7 +46,7 @@ pub use executor::{Executor, RuntimeError, run_with_files, run_with_sockets};
 pub use keep_awake::keep_glommio_awake;
 pub use task::{Task, spawn, yield_now};
 pub use thread::{ExecutorThread, start_executor};
-pub use time::{sleep, sleep_until, timeout};
+pub use time::{sleep, sleep_at_most, sleep_between, sleep_until, timeout};
 pub use tuning::Driver;
 
 #[cfg(test)]

@@ -486,6 +486,23 @@ impl Learner {
         }
     }
 
+    /// Returns how long the next tick of a serving learner can wait, in ms: until a ping is overdue, or until the leader
+    /// has been silent for too long.
+    pub(crate) fn pause_ms(&self, now: Millis) -> i64 {
+        let overdue_ms = self.limits.heartbeat_ms + self.ping_tolerance_ms();
+        let suspected_at = self.heard_at.plus(self.silence_limit_ms() + 1);
+        overdue_ms.min(suspected_at.ms_since(now))
+    }
+
+    /// Returns how soon after one ping the next one is expected, in ms.
+    pub(crate) fn pause_min_ms(&self) -> i64 {
+        self.limits.heartbeat_ms - self.ping_tolerance_ms()
+    }
+
+    fn ping_tolerance_ms(&self) -> i64 {
+        self.limits.heartbeat_ms / 3
+    }
+
     /// Ends the term if the leader has been silent for too long.
     fn check_silence(&mut self, now: Millis, out: &mut Outbox) {
         let for_ms = now.to_i64() - self.heard_at.to_i64();

@@ -341,15 +341,25 @@ impl Peer {
         matches!(&self.mode, PeerMode::Learning { learner, .. } if learner.link() == link && learner.is_adopting())
     }
 
-    /// Returns how long the next [`on_tick`](Peer::on_tick) can wait, in ms: until the next ping if all members are in
-    /// sync, and only briefly during an election or a sync.
+    /// Returns how long the next [`on_tick`](Peer::on_tick) can wait, in ms: about until the next ping if all members
+    /// are in sync, and only briefly during an election or a sync.
     pub fn pause_ms(&self, now: Millis) -> i64 {
         let pause_ms = match &self.mode {
             PeerMode::Leading { leader, .. } => leader.pause_ms(now),
-            PeerMode::Learning { learner, .. } if learner.is_serving() => self.member.limits().heartbeat_ms,
+            PeerMode::Learning { learner, .. } if learner.is_serving() => learner.pause_ms(now),
             PeerMode::Settling(_) | PeerMode::Looking | PeerMode::Learning { .. } => 0,
         };
         pause_ms.clamp(PAUSE_MIN_MS, PAUSE_MAX_MS)
+    }
+
+    /// Returns after how many ms the next tick may run if this member is awake anyway. A learner's ticks then follow its
+    /// leader's pings, and need no wake-ups of their own.
+    pub fn pause_min_ms(&self, now: Millis) -> i64 {
+        let pause_ms = self.pause_ms(now);
+        match &self.mode {
+            PeerMode::Learning { learner, .. } => learner.pause_min_ms().clamp(PAUSE_MIN_MS, pause_ms),
+            PeerMode::Settling(_) | PeerMode::Looking | PeerMode::Leading { .. } => pause_ms,
+        }
     }
 }
 

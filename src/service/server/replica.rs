@@ -40,6 +40,7 @@ mod state;
 mod zab_handler;
 
 use std::cell::RefCell;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -269,11 +270,11 @@ impl Replica {
         });
     }
 
-    /// Returns how long a member may sleep before its next tick, unless its alarm is notified.
-    pub(crate) fn time_to_next_tick(&mut self, now: Now) -> Duration {
+    /// Returns the times from now between which a member's next tick should run, unless its alarm is notified.
+    pub(crate) fn time_to_next_tick(&mut self, now: Now) -> RangeInclusive<Duration> {
         match &mut self.ensemble {
             Some(ensemble) => ensemble.member.time_to_next_tick(now),
-            None => Duration::MAX,
+            None => Duration::MAX..=Duration::MAX,
         }
     }
 

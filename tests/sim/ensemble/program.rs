@@ -85,6 +85,11 @@ impl Program {
         &self.machine
     }
 
+    /// Returns how often an executor has been woken only by a timer.
+    pub fn timer_wake_ups(&self) -> u64 {
+        self.threads.timer_wake_ups()
+    }
+
     /// Begins or ends a stall or a failure of name lookups. The change takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         let change = if begins { 1 } else { -1 };

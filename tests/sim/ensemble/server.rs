@@ -172,6 +172,11 @@ impl Server {
         self.tap.monitor.tree().map(|tree| inspect(&tree.borrow()))
     }
 
+    /// Returns how often an executor has been woken only by a timer.
+    pub fn timer_wake_ups(&self) -> u64 {
+        self.program.timer_wake_ups()
+    }
+
     /// Returns whether the server has found its data damaged, and has not healed.
     pub fn is_damaged(&self) -> bool {
         self.tap.monitor.is_damaged()

@@ -406,6 +406,13 @@ impl SimEnsemble {
         self.run.borrow().observer.proposals
     }
 
+    /// Returns how often an executor of a running server has been woken only by a timer.
+    pub(crate) fn timer_wake_ups(&self, node: NodeId) -> u64 {
+        let run = self.run.borrow();
+        let server = run.world.node(node).and_then(Process::server);
+        server.expect("the server runs").timer_wake_ups()
+    }
+
     /// Calls `inspect` with the tree of a running server.
     pub(crate) fn tree<T>(&self, node: NodeId, inspect: impl FnOnce(&Tree) -> T) -> T {
         let run = self.run.borrow();

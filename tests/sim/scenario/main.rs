@@ -26,6 +26,7 @@ mod file_times;
 mod handover;
 mod healing;
 mod heartbeats;
+mod idle;
 mod keeper;
 mod learners;
 mod lost_majority;

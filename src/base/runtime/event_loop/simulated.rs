@@ -57,6 +57,7 @@ impl SimulatedExecutor {
             }
         }
         scheduler.run_tasks(TASKS_PER_POLL_MAX);
+        self.event_loop.fire_optional_timers(crate::now());
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
     serial: Cell<u64>,
     timerfd: Option<OwnedFd>,
-    /// The deadline that the timerfd is set to. `None` if it was never set, or if that deadline has passed.
+    /// The deadline that the timerfd is set to. `None` if it must be set before the next sleep.
     armed: Cell<Option<Instant>>,
 }
 
@@ -106,6 +106,11 @@ impl Timers {
         };
         timerfd_settime(timerfd, TimerfdTimerFlags::empty(), &once).expect("the arguments are valid");
         self.armed.set(Some(earliest));
+    }
+
+    /// Makes the next [`arm`](Timers::arm) set the timerfd, also to a later deadline.
+    pub(crate) fn set_again(&self) {
+        self.armed.set(None);
     }
 
     /// Returns the number of timers that have neither fired nor been cancelled.

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use proptest::prelude::*;
 
-use super::{any_driver, cases, executor, fail_on_hang, on_each_driver, run_on};
+use super::{any_driver, cases, executor, fail_on_hang, on_each_driver, on_event_loop, run_on};
 use crate::event_loop::EventLoop;
-use crate::{Driver, glommio_driver, sleep, sleep_until, spawn, timeout, yield_now};
+use crate::{Driver, glommio_driver, sleep, sleep_between, sleep_until, spawn, timeout, yield_now};
 
 const FOREVER: Duration = Duration::MAX;
 const HOUR_US: u64 = 3_600_000_000;
@@ -172,4 +172,24 @@ fn a_timer_that_an_earlier_executor_left_does_not_stop_the_next_ones() {
             executor(driver, 0).run(sleep(Duration::from_millis(2)));
         }
     });
+}
+
+#[test]
+fn a_sleep_with_a_range_ends_at_another_wake_up_within_it() {
+    on_event_loop(async || {
+        let time_min = Duration::from_millis(5);
+        let begin = Instant::now();
+        let sleeper = spawn(async move {
+            sleep_between(time_min, FOREVER).await;
+            assert!(begin.elapsed() >= time_min);
+        });
+        sleep(time_min / 5).await;
+        sleep(time_min).await;
+        sleeper.await;
+    });
+}
+
+#[test]
+fn a_sleep_with_a_range_needs_no_other_wake_up() {
+    on_each_driver(async || sleep_between(Duration::from_millis(1), Duration::from_millis(2)).await);
 }

@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use storage::disk::{HeldFile, Metadata};
+use storage::disk::{ChangeMark, HeldFile, Metadata};
 use storage::held::{Expected, Sample, compare, is_missing};
 use storage::log::{NeededSegment, Search};
 use storage::{Disk, Log, snapshot};
@@ -88,6 +88,19 @@ where
                 tracing::debug!(path = %path.display(), "cannot update the file's times: {error}");
             }
         }
+    }
+
+    /// Returns the marks of the files and directories that [`restore_files`](MemberStore::restore_files) examines, or
+    /// `None` if they are unknown.
+    pub async fn change_marks(&self) -> Option<Vec<Option<ChangeMark>>> {
+        let mut paths: Vec<PathBuf> = self.needed_files().into_iter().map(|file| file.path).collect();
+        for (path, _) in self.small_files() {
+            if !paths.contains(&path) {
+                paths.push(path);
+            }
+        }
+        paths.extend(self.texts.paths());
+        self.disk.change_marks(paths).await.ok()
     }
 
     /// Returns the needed files that are lost, in the order in which to restore them, and then the foreign ones.

@@ -58,6 +58,11 @@ impl KeptTexts {
         }
     }
 
+    /// Returns the paths of the files.
+    pub(super) fn paths(&self) -> Vec<PathBuf> {
+        self.texts.borrow().keys().cloned().collect()
+    }
+
     /// Records that needed files have been restored. Whatever has changed them may still be copying.
     pub(super) fn on_files_restored(&self) {
         self.restored_at.set(Some(runtime::now()));

@@ -11,8 +11,8 @@ use futures_lite::StreamExt as _;
 use process::reload::Reloads;
 use runtime::clock::Now;
 use runtime::request_channel::RequestChannel;
-use runtime::sleep;
 use runtime::work::Slice;
+use runtime::{sleep, sleep_at_most};
 use shared::channels::{NodeQuery, NodeView};
 use shared::shedding::{ShedOrder, ShedOutcome};
 use status::command::FourLetterCommand;
@@ -46,9 +46,12 @@ pub(crate) async fn check_connections(roles: Rc<Roles>) {
     let shared = Arc::clone(&roles.frontend().context().shared);
     let mut releaser = Releaser::start(shared);
     roles.serve(Now::read(), |frontend| report_running(frontend.context()));
+    let mut due_at = runtime::now() + CHECK_INTERVAL;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        sleep_at_most(due_at.saturating_duration_since(runtime::now())).await;
         let now = Now::read();
+        // An early check does not move the later ones, because the length of a stall is measured by counting them.
+        due_at = due_at.max(now.instant) + CHECK_INTERVAL;
         roles.serve(now, |frontend| {
             frontend.check_connections(now);
             let context = frontend.context();

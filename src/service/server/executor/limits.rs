@@ -13,7 +13,7 @@ use data_dir::host::Host;
 use data_dir::recovery::data_paths::DataPaths;
 use futures_lite::future;
 use runtime::blocking::ThreadPool;
-use runtime::sleep;
+use runtime::sleep_at_most;
 use storage::Disk as _;
 
 use super::ExecutorContext;
@@ -87,7 +87,7 @@ impl<H: Host> LimitTracker<H> {
         loop {
             self.update_marker().await;
             let timeout = async {
-                sleep(CHECK_INTERVAL).await;
+                sleep_at_most(CHECK_INTERVAL).await;
                 None
             };
             let reloaded = async { Some(self.context.reloads.next(&mut seen).await) };

@@ -114,7 +114,11 @@ impl<H: Host> SpaceKeeper<H> {
             let may_allocate = self.make_room(&mut request).await;
             reply_to_log(&mut request, may_allocate);
             let is_due = async {
-                future::or(sleep(CHECK_INTERVAL), self.control.space.until_check_is_due()).await;
+                future::or(
+                    runtime::sleep_at_most(CHECK_INTERVAL),
+                    self.control.space.until_check_is_due(),
+                )
+                .await;
                 None
             };
             let next_request = async { Some(self.shared.disk_space.segments.next().await) };

@@ -24,7 +24,7 @@ use futures_lite::future;
 use metrics::{Counter, Latency, Summary};
 use runtime::clock::Now;
 use runtime::notify::Notify;
-use runtime::sleep;
+use runtime::sleep_between;
 use runtime::work::Slice;
 
 use super::wiring::ReplicaInlets;
@@ -322,7 +322,7 @@ impl Roles {
         let alarm = Rc::clone(&self.replica().member().expect("only a member has a link").alarm);
         loop {
             let pause = self.replica().time_to_next_tick(Now::read());
-            future::or(sleep(pause), alarm.wait()).await;
+            future::or(sleep_between(*pause.start(), *pause.end()), alarm.wait()).await;
             let now = Now::read();
             self.turn(Cause::Timer, now, || self.replica().on_member_tick(now));
             self.announce(Replica::announce_without_expiry);

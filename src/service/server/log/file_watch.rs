@@ -4,7 +4,8 @@
 //! file is removed, replaced, overwritten or added, and has the store repair that. The tasks are separate because
 //! setting a time blocks on a frozen file system.
 //!
-//! Only a few bytes of each large file are compared. Other damage is left to the scrubber.
+//! Only a few bytes of each large file are compared. Other damage is left to the scrubber. While the file system reports
+//! no change of any file, most searches are skipped.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,24 +16,49 @@ use data_dir::member_store::{FileStatus, MemberStore, Replacement};
 use futures_lite::future;
 use ids::Zxid;
 use process::error::RunError;
-use runtime::sleep;
+use runtime::{sleep, sleep_at_most};
 use shared::{LogRoom, Shared};
 use storage::Disk;
+use storage::disk::ChangeMark;
 
-/// The time between two searches for lost files. Each is a few calls on other threads.
+/// The time between two searches for lost files. Each is about ten calls on other threads.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time between two searches while writes wait for a snapshot or a segment.
 const WAITING_SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The small text files are read again after this many searches.
+/// The small text files are read again after this many searches. The search that follows is never skipped.
 const SEARCHES_PER_REFRESH: u32 = 10;
+
+/// Searches continue for this many intervals after the last change. A further change within the resolution of the file
+/// system's clock, which can be 2 s, would leave the same marks.
+const SEARCHES_AFTER_CHANGE: u32 = 5;
 
 /// The time between two updates of the files' times. It is short enough for a job that keeps an hour of files.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The polling interval while a stopping server waits for its files.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// For how long the files have had the same marks.
+#[derive(Default)]
+struct Changes {
+    marks: Option<Vec<Option<ChangeMark>>>,
+    unchanged_intervals: u32,
+}
+
+impl Changes {
+    /// Records the marks before a search, and returns whether it would only repeat the earlier ones.
+    fn is_settled(&mut self, marks: Option<Vec<Option<ChangeMark>>>) -> bool {
+        if marks.is_some() && marks == self.marks {
+            self.unchanged_intervals = self.unchanged_intervals.saturating_add(1);
+        } else {
+            self.marks = marks;
+            self.unchanged_intervals = 0;
+        }
+        self.unchanged_intervals > SEARCHES_AFTER_CHANGE
+    }
+}
 
 /// Watches the files until the executor ends.
 pub(crate) async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
@@ -41,10 +67,17 @@ pub(crate) async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared
 
     let is_snapshot_requested = Rc::new(Cell::new(false));
     let mut interval = SEARCH_INTERVAL;
+    let mut changes = Changes::default();
     loop {
         count_lost_histories(&store, &shared).await;
-        for _ in 0..SEARCHES_PER_REFRESH {
-            sleep(interval).await;
+        for search in 0..SEARCHES_PER_REFRESH {
+            sleep_at_most(interval).await;
+            let do_writes_wait = interval == WAITING_SEARCH_INTERVAL;
+            let marks = store.change_marks().await.filter(|_| !do_writes_wait);
+            if changes.is_settled(marks) && search > 0 {
+                continue;
+            }
+
             // A snapshot that is finished during the search may not have been seen.
             let was_requested = is_snapshot_requested.get();
             let replacement = store.restore_files().await;
@@ -138,5 +171,51 @@ async fn touch_periodically<D: Disk>(store: Rc<MemberStore<D>>) {
     loop {
         store.touch_files().await;
         sleep(TOUCH_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use runtime::Executor;
+    use storage::OsDisk;
+
+    use super::*;
+
+    #[test]
+    fn searches_stop_while_nothing_changes_and_resume_at_any_change() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        let other = dir.path().join("other");
+        let mut changes = Changes::default();
+        let mut count_searches = || {
+            Executor::new(None).unwrap().run(async {
+                let mut searches = 0;
+                for _ in 0..4 * SEARCHES_AFTER_CHANGE {
+                    let marks = OsDisk::new().change_marks(vec![file.clone()]).await;
+                    searches += u32::from(!changes.is_settled(marks.ok()));
+                }
+                searches
+            })
+        };
+
+        let create = || fs::write(&file, "1");
+        let overwrite = || fs::write(&file, "22");
+        let replace = || fs::write(&other, "22").and_then(|()| fs::rename(&other, &file));
+        let remove = || fs::remove_file(&file);
+        for change in [&create as &dyn Fn() -> _, &overwrite, &replace, &remove] {
+            change().unwrap();
+            assert_eq!(count_searches(), 1 + SEARCHES_AFTER_CHANGE);
+            assert_eq!(count_searches(), 0);
+        }
+    }
+
+    #[test]
+    fn no_search_is_skipped_without_marks() {
+        let mut changes = Changes::default();
+        for _ in 0..4 * SEARCHES_AFTER_CHANGE {
+            assert!(!changes.is_settled(None));
+        }
     }
 }

@@ -11,6 +11,7 @@ mod contact;
 mod reconfig;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -292,10 +293,11 @@ impl Member {
         }
     }
 
-    /// Returns how long the peer's timers allow this member to sleep.
-    pub(super) fn time_to_next_tick(&mut self, now: Now) -> Duration {
+    /// Returns the times from now between which the peer's next tick should run.
+    pub(super) fn time_to_next_tick(&mut self, now: Now) -> RangeInclusive<Duration> {
         self.advance_clock(now);
-        Duration::from_millis(self.peer.pause_ms(self.clock).unsigned_abs())
+        let duration = |ms: i64| Duration::from_millis(ms.unsigned_abs());
+        duration(self.peer.pause_min_ms(self.clock))..=duration(self.peer.pause_ms(self.clock))
     }
 
     /// Passes an input to the peer, and queues the resulting actions.

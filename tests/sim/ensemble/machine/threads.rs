@@ -50,6 +50,8 @@ pub struct Threads {
     preemption_percent: usize,
     /// Whether work that takes several steps is slow.
     has_slow_work: bool,
+    /// How often an executor has been woken only by a timer.
+    timer_wake_ups: u64,
 }
 
 struct Thread {
@@ -134,6 +136,7 @@ impl Threads {
             return;
         }
 
+        self.timer_wake_ups += u64::from(!thread.executor.is_woken());
         machine.begin_step(thread.clock);
         thread.executor.step();
         thread.clock = machine.steady() + STEP_COST;
@@ -146,6 +149,11 @@ impl Threads {
         if thread.executor.has_ended() {
             self.executors.remove(index);
         }
+    }
+
+    /// Returns how often an executor has been woken only by a timer.
+    pub fn timer_wake_ups(&self) -> u64 {
+        self.timer_wake_ups
     }
 
     /// Stalls the executors whose name contains `role`, or ends such a stall.

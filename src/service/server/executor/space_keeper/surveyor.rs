@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 use std::marker::PhantomData;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -125,9 +125,12 @@ impl<H: Host> Surveyor<H> {
 
     /// Returns the free space for snapshots, if their directory is on another volume than the log.
     async fn free_on_snapshot_volume(&self, disk: &H::Disk) -> Option<u64> {
-        let device = async |dir: &Path| disk.metadata_async(dir).await.ok().map(|metadata| metadata.device);
         let dir = self.control.dir();
-        if device(&dir).await? == device(&self.log_dir).await? {
+        let found = disk.metadata_of_all(vec![dir.clone(), self.log_dir.clone()]).await;
+        let [Ok(of_snapshots), Ok(of_log)] = found.as_deref().ok()? else {
+            return None;
+        };
+        if of_snapshots.device == of_log.device {
             return None;
         }
         Some(disk.free_async(&dir).await.map_or(UNLIMITED, |free| free.bytes))
