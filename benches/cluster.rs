@@ -27,6 +27,7 @@ use load::report::{Measurement, Report as LoadReport};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
+use benches::experiments::pace::results::{COLUMNS, Column};
 use benches::experiments::volume::options::VolumeOptions;
 use benches::experiments::{Experiment, applications, delay, months, pace, volume};
 use benches::layout::Layout;
@@ -56,6 +57,9 @@ struct Arguments {
     /// Seconds per measurement [default: 5; for pace, 0.5]
     #[arg(long)]
     seconds: Option<f64>,
+    /// Loads of `pace`, in sets per second, or `one` for one client [default: one,100,500,2000,8000]
+    #[arg(long, value_delimiter = ',')]
+    loads: Vec<Column>,
     /// Minutes for which `months` runs its load.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: u32,
@@ -241,7 +245,7 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
         for experiment in selected_experiments(arguments, members) {
             let heading = format!("{experiment:?}, {members} member{plural}");
             if experiment == Experiment::Pace {
-                let results = pace::run(&pace_programs, members, &pace_setup, &jvms)?;
+                let results = pace::run(&pace_programs, pace_loads(arguments), members, &pace_setup, &jvms)?;
                 println!("\n{heading}\n\n{results}");
                 pace_results.push(results);
                 write_pace_chart(arguments, &pace_results)?;
@@ -281,6 +285,15 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
         return Err(io::Error::other(failures.join("\n")));
     }
     Ok(())
+}
+
+/// Returns the loads of `pace`.
+fn pace_loads(arguments: &Arguments) -> &[Column] {
+    if arguments.loads.is_empty() {
+        &COLUMNS
+    } else {
+        &arguments.loads
+    }
 }
 
 /// Measures and prints the baseline of this host, with the disk of `directory`.

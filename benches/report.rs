@@ -2,12 +2,14 @@
 //!
 //! Only the median, minimum and maximum over the rounds are reported. No mean hides an outlier, and no best round is
 //! picked. A tail latency is printed with the steal time, and leaves out the rounds that the hypervisor has disturbed.
+//! A percentile is left out if any of its rounds has too few samples.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 
 use load::chart::{Chart, decade};
 use load::outcome::MixResult;
+use load::percentile::{has_enough_samples, samples_min};
 use load::report::Measurement;
 
 use crate::server::Program;
@@ -39,6 +41,51 @@ pub fn steal_note(kept: &[f64], rounds: usize) -> String {
         String::new()
     };
     format!("[steal {:.1} %{count}]", Spread::of(kept).median)
+}
+
+/// One round's value of a latency quantile, or a ratio that rests on such a value.
+#[derive(Clone, Copy, Debug)]
+pub struct Percentile {
+    /// The quantile, between 0 and 1.
+    pub quantile: f64,
+    /// The latency or the ratio.
+    pub value: f64,
+    /// The number of latencies from which it was taken.
+    pub samples: u64,
+    /// The round's steal time.
+    pub steal_percent: f64,
+}
+
+impl Percentile {
+    /// Returns a quantile of all operations of a load, in ms.
+    pub fn of(outcome: &MixResult, quantile: f64) -> Self {
+        Self {
+            quantile,
+            value: outcome.quantile(quantile).as_secs_f64() * 1e3,
+            samples: outcome.answered(),
+            steal_percent: outcome.steal_percent,
+        }
+    }
+
+    /// Returns this value divided by a constant.
+    #[must_use]
+    pub fn divided_by(self, divisor: f64) -> Self {
+        Self {
+            value: self.value / divisor,
+            ..self
+        }
+    }
+
+    /// Returns the ratio to `base`, which is as reliable as the worse of the two.
+    #[must_use]
+    pub fn relative_to(self, base: Self) -> Self {
+        Self {
+            quantile: self.quantile.max(base.quantile),
+            value: self.value / base.value,
+            samples: self.samples.min(base.samples),
+            steal_percent: self.steal_percent.max(base.steal_percent),
+        }
+    }
 }
 
 /// One round's value.
@@ -80,6 +127,23 @@ impl Report {
             .entry((row.to_owned(), program.name()))
             .or_default()
             .push(Round { value, steal_percent });
+    }
+
+    /// Adds one round's percentile, with the steal time if it is above the median. If it has too few samples, the
+    /// program gets no result in this row.
+    pub fn add_percentile(&mut self, program: &Program, row: &str, percentile: Percentile) {
+        let Percentile { quantile, samples, .. } = percentile;
+        if has_enough_samples(quantile, samples) {
+            let steal_percent = (quantile > 0.5).then_some(percentile.steal_percent);
+            self.add(program, row, percentile.value, steal_percent);
+        } else {
+            let needed = samples_min(quantile);
+            eprintln!(
+                "  {:15} {row}: left out, with {samples} of {needed} samples; raise --seconds",
+                program.name()
+            );
+            self.omit(program, row);
+        }
     }
 
     /// Leaves a program without a result or a ratio in a row, even if other rounds add values.
@@ -341,6 +405,23 @@ mod tests {
         );
         assert_eq!(spread.to_string(), "2.50 (1.00..10.0)");
         assert_eq!(Rounded(1_234_567.2).to_string(), "1,234,567");
+    }
+
+    #[test]
+    fn a_percentile_is_left_out_if_a_round_has_too_few_samples() {
+        let p99 = |samples| Percentile {
+            quantile: 0.99,
+            value: 2.0,
+            samples,
+            steal_percent: 0.0,
+        };
+        let mut report = Report::default();
+        report.add_percentile(&Program::Floor, "p99", p99(1_000));
+        assert_eq!(report.median(&Program::Floor, "p99"), Some(2.0));
+
+        report.add_percentile(&Program::Floor, "ratio", p99(1_000).relative_to(p99(80)));
+        report.add_percentile(&Program::Floor, "p99", p99(999));
+        assert!(report.to_string().ends_with("| p99 | - |\n| ratio | - |\n"), "{report}");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use load::plan::Load;
 use load::report::Measurement;
 use load::workload::{Mixes, Pace};
 
-use crate::report::Report;
+use crate::report::{Percentile, Report};
 use crate::server::{LIMIT, Program, SESSION_TIMEOUT, Server};
 use crate::warm_up::{self, WarmJvms};
 use crate::{Setup, process};
@@ -124,11 +124,9 @@ impl Trial<'_> {
         self.report.add(self.program, row, value, None);
     }
 
-    /// Adds one round's value of a latency quantile. Those above the median are reported with the steal time.
-    pub fn add_quantile(&mut self, row: &str, quantile: f64, value: f64, steal_percent: f64) {
-        let is_tail = quantile > 0.5;
-        let steal_percent = is_tail.then_some(steal_percent);
-        self.report.add(self.program, row, value, steal_percent);
+    /// Adds one round's percentile; see [`Report::add_percentile`].
+    pub fn add_percentile(&mut self, row: &str, percentile: Percentile) {
+        self.report.add_percentile(self.program, row, percentile);
     }
 
     /// Adds one round's value at `size`, both as a row and as a point on the named curve.
@@ -139,9 +137,7 @@ impl Trial<'_> {
     /// Adds a load's latencies in ms, and the load's measurement for the HTML page.
     pub fn add_latencies(&mut self, name: &str, outcome: &MixResult, quantiles: &[Quantile]) {
         for &(label, quantile) in quantiles {
-            let row = format!("{name}: {label} ms");
-            let latency_ms = millis(outcome.quantile(quantile));
-            self.add_quantile(&row, quantile, latency_ms, outcome.steal_percent);
+            self.add_percentile(&format!("{name}: {label} ms"), Percentile::of(outcome, quantile));
         }
         let measurement = Measurement {
             mix: name.to_owned(),

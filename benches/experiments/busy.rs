@@ -7,7 +7,7 @@ use std::io;
 use load::plan::Load;
 use load::workload::Pace;
 
-use crate::report::rate;
+use crate::report::{Percentile, rate};
 use crate::server::Server;
 use crate::trial::{P50, P99, Trial};
 
@@ -34,8 +34,8 @@ fn overload(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
     let name = format!("{} sets in flight", load.sessions * outstanding);
     trial.add(&format!("{name}: 1/s"), rate(&outcome));
     trial.add_latencies(&name, &outcome, &[P50, P99]);
-    let spread = outcome.quantile(0.99).div_duration_f64(outcome.quantile(0.5));
-    trial.add_quantile(&format!("{name}: p99 / p50"), 0.99, spread, outcome.steal_percent);
+    let spread = Percentile::of(&outcome, 0.99).relative_to(Percentile::of(&outcome, 0.5));
+    trial.add_percentile(&format!("{name}: p99 / p50"), spread);
     Ok(())
 }
 

@@ -29,6 +29,8 @@ use crate::trial::millis;
 /// A client pauses for a random time of up to this after each reply. Otherwise the clients would fall into step, and
 /// one whose `sync` needs no other member would keep a CPU busy.
 const PAUSE_MAX: Duration = Duration::from_millis(2);
+/// A measurement lasts for at least this many of the slowest requests, because a median needs 20 samples.
+const REQUESTS_MIN: u32 = 24;
 const VALUE: [u8; 100] = [b'x'; 100];
 const REQUESTS: [Request; 2] = [Request::Write, Request::Sync];
 /// The roles in the names of the rows.
@@ -119,8 +121,10 @@ impl<'d> Deployment<'d> {
     fn add_round(&self, report: &mut Report, delay: Duration, round_trip_ms: f64) -> io::Result<()> {
         let mut add = |row: String, value| report.add(self.program, &row, value, None);
         add(row(delay, "round trip: p50 ms"), round_trip_ms);
+        // The slowest request takes two round trips.
+        let time = self.setup.time.max(REQUESTS_MIN * (4 * delay + PAUSE_MAX));
         for request in REQUESTS {
-            let Medians { leader_ms, follower_ms } = self.measure(request, delay, self.setup.time)?;
+            let Medians { leader_ms, follower_ms } = self.measure(request, delay, time)?;
             if request == Request::Write && leader_ms.min(follower_ms) < millis(delay * 2) {
                 return Err(io::Error::other("the members have bypassed the relays"));
             }

@@ -18,6 +18,7 @@ use support::volume::{Volume, VolumeConfig};
 use tempfile::TempDir;
 
 use crate::Setup;
+use crate::report::Percentile;
 use crate::server::LIMIT;
 use crate::trial::Trial;
 
@@ -52,12 +53,10 @@ pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
         let sessions = trial.setup.sessions;
         let outstanding = trial.setup.outstanding;
         let steal = StealTimer::start();
-        let Figures {
-            rate,
-            latencies_ms: [_, p99, ..],
-        } = load(trial, &cluster, operation, sessions, outstanding)?;
-        trial.add(&format!("{operation}, 100 B: 1/s"), rate);
-        trial.add_quantile(&format!("{operation}, 100 B: p99 ms"), 0.99, p99, steal.percent());
+        let figures = load(trial, &cluster, operation, sessions, outstanding)?;
+        let [_, p99_ms] = figures.percentiles(trial.setup.time, steal.percent());
+        trial.add(&format!("{operation}, 100 B: 1/s"), figures.rate);
+        trial.add_percentile(&format!("{operation}, 100 B: p99 ms"), p99_ms);
     }
     Ok(())
 }
@@ -216,7 +215,20 @@ pub(super) struct Figures {
     /// Replies per second.
     pub(super) rate: f64,
     /// The latency at each quantile of [`ALL`](crate::trial::ALL).
-    pub(super) latencies_ms: [f64; 4],
+    latencies_ms: [f64; 4],
+}
+
+impl Figures {
+    /// Returns the median and the p99 in ms, of a measurement that has taken `time`.
+    pub(super) fn percentiles(&self, time: Duration, steal_percent: f64) -> [Percentile; 2] {
+        let [p50_ms, p99_ms, ..] = self.latencies_ms;
+        [(0.5, p50_ms), (0.99, p99_ms)].map(|(quantile, value)| Percentile {
+            quantile,
+            value,
+            samples: (self.rate * time.as_secs_f64()) as u64,
+            steal_percent,
+        })
+    }
 }
 
 /// Runs a closed loop on all members.

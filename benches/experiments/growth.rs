@@ -11,8 +11,8 @@ use std::time::Duration;
 use load::plan::Load;
 use load::workload::Pace;
 
-use crate::report::rate;
-use crate::trial::{Trial, millis};
+use crate::report::{Percentile, rate};
+use crate::trial::Trial;
 
 /// The outstanding requests per session while the number of sessions grows. More sessions therefore mean more
 /// concurrent requests.
@@ -80,8 +80,7 @@ fn grow(
     for outcome in trial.run(&load)? {
         let name = format!("{} by {quantity}", outcome.mix);
         trial.add_point(&format!("{name}, 1/s"), size, rate(&outcome));
-        let p99_ms = millis(outcome.quantile(0.99));
-        trial.add_quantile(&format!("{name}, p99 ms, {size}"), 0.99, p99_ms, outcome.steal_percent);
+        trial.add_percentile(&format!("{name}, p99 ms, {size}"), Percentile::of(&outcome, 0.99));
     }
     Ok(())
 }

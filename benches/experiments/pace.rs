@@ -7,6 +7,8 @@
 //! A host's speed drifts within seconds. So unlike the other experiments, this one starts every program once and leaves
 //! it running. A round measures each load for all programs back to back, and ratios are taken within a round. System
 //! calls are counted after the last round, because tracing slows the servers down.
+//!
+//! A measurement lasts longer than `Setup::time` if its p99 needs that: 12 s at 100 sets per second.
 
 pub mod chart;
 pub mod results;
@@ -16,15 +18,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, iter, thread};
 
+use load::outcome::MixResult;
+use load::percentile::has_enough_samples;
 use load::plan::Load;
 use load::workload::Pace;
 
 use super::failover;
-use crate::Setup;
-use crate::report::Report;
+use crate::report::{Report, rate};
 use crate::server::{Program, Server};
 use crate::trial::{Trial, micros};
 use crate::warm_up::WarmJvms;
+use crate::{Scale, Setup};
 use results::{COLUMNS, Column, Results, Row, Sample};
 
 /// Sessions that share a rate.
@@ -33,14 +37,24 @@ const SESSIONS: usize = 32;
 const NODES: u32 = 100;
 /// Each measurement is preceded by an unrecorded warm-up. Its duration is the measurement time divided by this number.
 const WARM_UP_DIVISOR: u32 = 5;
+/// The number of sets for which a measurement is planned. Its p99 needs 1,000.
+const SETS_PLANNED: f64 = 1_200.0;
+/// How often a measurement is tried. One client's rate is known only after the first attempt.
+const ATTEMPTS_MAX: usize = 5;
 /// The pause in which servers finish the snapshots and log segments that the warm-up has caused.
 const SETTLE_PAUSE: Duration = Duration::from_secs(3);
 
-/// Runs all rounds for the floor and `programs`.
+/// Runs all rounds of the loads in `columns`, for the floor and `programs`.
 ///
 /// # Errors
 /// Returns I/O errors and error codes from the servers.
-pub fn run(programs: &[Program], members: usize, setup: &Setup, jvms: &WarmJvms) -> io::Result<Results> {
+pub fn run(
+    programs: &[Program],
+    columns: &[Column],
+    members: usize,
+    setup: &Setup,
+    jvms: &WarmJvms,
+) -> io::Result<Results> {
     let programs = iter::once(&Program::Floor).chain(programs);
     let running = programs
         .map(|program| Deployment::start(program, members, setup, jvms))
@@ -51,13 +65,13 @@ pub fn run(programs: &[Program], members: usize, setup: &Setup, jvms: &WarmJvms)
     thread::sleep(SETTLE_PAUSE.min(setup.warm_up));
     let mut rows: Vec<_> = running
         .iter()
-        .map(|deployment| Row::new(deployment.program.clone()))
+        .map(|deployment| Row::new(deployment.program.clone(), columns.len()))
         .collect();
     for round in 0..setup.rounds as usize {
         eprintln!("Pace, {members} members, round {}", round + 1);
-        for (column_index, column) in COLUMNS.into_iter().enumerate() {
+        for (column_index, &column) in columns.iter().enumerate() {
             for index in order(round, running.len()) {
-                let sample = running[index].measure(column, setup.time)?;
+                let sample = running[index].measure(column)?;
                 rows[index].samples[column_index].push(sample);
             }
         }
@@ -66,7 +80,11 @@ pub fn run(programs: &[Program], members: usize, setup: &Setup, jvms: &WarmJvms)
     for (row, deployment) in rows.iter_mut().zip(&running) {
         row.system_calls = deployment.system_calls()?;
     }
-    Ok(Results { members, rows })
+    Ok(Results {
+        members,
+        columns: columns.to_vec(),
+        rows,
+    })
 }
 
 /// Returns the order of `count` programs in a round. Every second round runs backwards, and each pair of rounds starts
@@ -119,23 +137,42 @@ impl<'r> Deployment<'r> {
         Ok(())
     }
 
-    fn measure(&self, column: Column, time: Duration) -> io::Result<Sample> {
+    /// Measures a load for long enough that its p99 has enough samples. A test run only checks that the load works.
+    fn measure(&self, column: Column) -> io::Result<Sample> {
         let process_ids: Vec<u32> = self.servers.iter().map(Server::process_id).collect();
-        let (outcome, cpu) = self
-            .with_load(shape(column), time, |trial, load| trial.run_timed(&load, &process_ids))?
-            .remove(0);
+        let run = |trial: &Trial<'_>, mut load: Load| {
+            load.warm_up = self.setup.time / WARM_UP_DIVISOR;
+            trial.run_timed(&load, &process_ids)
+        };
+        let is_test = self.setup.scale == Scale::Small;
+        let mut time = match column {
+            Column::Rate(rate) if !is_test => planned_time(self.setup.time, rate.into()),
+            _ => self.setup.time,
+        };
+        for _ in 0..ATTEMPTS_MAX {
+            let (outcome, cpu) = self.with_load(shape(column), time, run)?.remove(0);
+            if is_test || has_enough_samples(0.99, outcome.answered()) {
+                return Ok(self.sample(column, &outcome, cpu));
+            }
+            time = planned_time(time, rate(&outcome).max(1.0));
+        }
+        let name = self.program.name();
+        Err(io::Error::other(format!("{name}, {column}: too few sets for a p99")))
+    }
+
+    fn sample(&self, column: Column, outcome: &MixResult, cpu: Duration) -> Sample {
         let p50_us = micros(outcome.quantile(0.5));
         let p99_us = micros(outcome.quantile(0.99));
         eprintln!(
             "  {:15} {column}: p50 {p50_us:.0} us, p99 {p99_us:.0} us",
             self.program.name()
         );
-        Ok(Sample {
+        Sample {
             p50_us,
             p99_us,
             cpu_us: micros(cpu) / outcome.answered() as f64,
             steal_percent: outcome.steal_percent,
-        })
+        }
     }
 
     /// Returns the system calls of all members for each set of one client, or `None` if they cannot be counted.
@@ -180,6 +217,11 @@ impl<'r> Deployment<'r> {
     }
 }
 
+/// Returns the time for [`SETS_PLANNED`] sets at `rate` per second, but at least `time_min`.
+fn planned_time(time_min: Duration, rate: f64) -> Duration {
+    time_min.max(Duration::from_secs_f64(SETS_PLANNED / rate))
+}
+
 /// How a load sends its sets.
 struct Shape {
     sessions: usize,
@@ -202,6 +244,15 @@ fn shape(column: Column) -> Shape {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: the p99 at 100 sets per second rested on the 80 sets of 0.8 s.
+    #[test]
+    fn a_low_rate_is_measured_until_its_p99_has_enough_samples() {
+        let time = Duration::from_millis(800);
+        assert_eq!(planned_time(time, 100.0), Duration::from_secs(12));
+        assert_eq!(planned_time(time, 8_000.0), time);
+        assert!(has_enough_samples(0.99, SETS_PLANNED as u64));
+    }
 
     #[test]
     fn rounds_alternate_in_direction_and_rotate() {

@@ -15,6 +15,7 @@ use load::workload::{Operation, Pace};
 use support::http;
 use support::server::free_address;
 
+use crate::report::Percentile;
 use crate::server::{LIMIT, Server};
 use crate::trial::{P50, P99, Trial, millis};
 
@@ -75,10 +76,9 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     add_latencies(trial, "set without a snapshot", &quiet);
     for (name, outcome) in during {
         let name = format!("set during {name}");
-        let ratio = set_ms(&outcome, P99.1) / set_ms(&quiet, P99.1);
-        let steal_percent = outcome.steal_percent.max(quiet.steal_percent);
+        let ratio = set_ms(&outcome, P99.1).relative_to(set_ms(&quiet, P99.1));
         add_latencies(trial, &name, &outcome);
-        trial.add_quantile(&format!("{name}: p99 / p99 without"), P99.1, ratio, steal_percent);
+        trial.add_percentile(&format!("{name}: p99 / p99 without"), ratio);
         trial.add(&format!("{name}: seconds"), outcome.elapsed().as_secs_f64());
     }
     Ok(())
@@ -143,12 +143,17 @@ fn is_writing(server: &Server) -> io::Result<bool> {
 fn add_latencies(trial: &mut Trial<'_>, name: &str, outcome: &MixResult) {
     for (label, quantile) in [P50, P99] {
         let row = format!("{name}: {label} ms");
-        trial.add_quantile(&row, quantile, set_ms(outcome, quantile), outcome.steal_percent);
+        trial.add_percentile(&row, set_ms(outcome, quantile));
     }
 }
 
 /// Returns a quantile of the sets' latencies.
-fn set_ms(outcome: &MixResult, quantile: f64) -> f64 {
-    let latency_ns = outcome.of(Operation::Set).latencies.value_at_quantile(quantile);
-    millis(Duration::from_nanos(latency_ns))
+fn set_ms(outcome: &MixResult, quantile: f64) -> Percentile {
+    let latencies = &outcome.of(Operation::Set).latencies;
+    Percentile {
+        quantile,
+        value: millis(Duration::from_nanos(latencies.value_at_quantile(quantile))),
+        samples: latencies.len(),
+        steal_percent: outcome.steal_percent,
+    }
 }

@@ -86,14 +86,13 @@ fn add_latency_round(report: &mut Report, running: &[Deployment], round: usize, 
             let figures = deployment.measure(shape, deployment.setup.time)?;
             deployment.add(report, shape, &figures);
 
-            let mut add = |name, ratio, steal| report.add(deployment.program, &row(shape, name), ratio, steal);
-            add("p50 / minimum", figures.p50_ms / minimum.total_ms(), None);
+            let mut add = |name, ratio| report.add_percentile(deployment.program, &row(shape, name), ratio);
+            add("p50 / minimum", figures.p50_ms.divided_by(minimum.total_ms()));
             let lone: Figures = *lone_writes[index].get_or_insert(figures);
             // In an ensemble, the one client is at the leader, and most of the others are not.
             if shape != Shape::LATENCY[0] && minimum.round_trip_ms.is_none() {
-                let steal_percent = figures.steal_percent.max(lone.steal_percent);
-                add("p50 / one client's", figures.p50_ms / lone.p50_ms, None);
-                add("p99 / one client's", figures.p99_ms / lone.p99_ms, Some(steal_percent));
+                add("p50 / one client's", figures.p50_ms.relative_to(lone.p50_ms));
+                add("p99 / one client's", figures.p99_ms.relative_to(lone.p99_ms));
             }
         }
     }
@@ -179,7 +178,7 @@ impl<'d> Deployment<'d> {
 
     fn measure(&self, shape: Shape, time: Duration) -> io::Result<Figures> {
         let figures = shape.measure(&self.members, self.setup, time)?;
-        if figures.rate > 0.0 && figures.p50_ms < millis(self.delays) {
+        if figures.rate > 0.0 && figures.p50_ms.value < millis(self.delays) {
             let name = self.program.name();
             return Err(io::Error::other(format!("{name} does not wait for its volume")));
         }
@@ -187,13 +186,14 @@ impl<'d> Deployment<'d> {
     }
 
     fn add(&self, report: &mut Report, shape: Shape, figures: &Figures) {
-        let mut add = |name, value, steal| report.add(self.program, &row(shape, name), value, steal);
-        add("sets/s", figures.rate, None);
-        add("p50 ms", figures.p50_ms, None);
-        add("p99 ms", figures.p99_ms, Some(figures.steal_percent));
+        report.add(self.program, &row(shape, "sets/s"), figures.rate, None);
+        report.add_percentile(self.program, &row(shape, "p50 ms"), figures.p50_ms);
+        report.add_percentile(self.program, &row(shape, "p99 ms"), figures.p99_ms);
+
+        let mut add = |name, value| report.add(self.program, &row(shape, name), value, None);
         let usage = figures.usage;
-        add("writes/s to each volume", usage.volume_writes_per_second, None);
-        add("MB/s to each volume", usage.volume_bytes_per_second / 1e6, None);
-        add("CPUs busy, %", usage.busy_percent, None);
+        add("writes/s to each volume", usage.volume_writes_per_second);
+        add("MB/s to each volume", usage.volume_bytes_per_second / 1e6);
+        add("CPUs busy, %", usage.busy_percent);
     }
 }

@@ -1,6 +1,6 @@
 //! Draws the results of `pace`: for each ensemble size, one bar chart of p50 and one of p99.
 
-use super::results::{COLUMNS, P50, P99, Quantile, Results, Row};
+use super::results::{Column, P50, P99, Quantile, Results, Row};
 use crate::bars::{BarChart, Group, Panel};
 
 /// The chart's file name.
@@ -10,20 +10,26 @@ pub const FILE: &str = "latency.svg";
 pub fn svg(results: &[Results]) -> Option<String> {
     let sizes: Vec<_> = results
         .iter()
-        .filter_map(|result| Some((result.members, result.headline()?)))
+        .filter_map(|result| Some((result, result.headline()?)))
         .collect();
     let (_, (ringkeeper, _)) = sizes.first()?;
     let program = ringkeeper.program.name();
 
     let mut panels = Vec::new();
-    for (members, rows) in sizes {
+    for (result, rows) in sizes {
+        let members = result.members;
         let size = match members {
             1 => "One server".to_owned(),
             3 => "Three members".to_owned(),
             _ => format!("{members} members"),
         };
         for (name, quantile) in [("median", P50), ("p99", P99)] {
-            panels.push(panel(format!("{size}: {name}, ms"), rows.into(), quantile));
+            panels.push(panel(
+                format!("{size}: {name}, ms"),
+                &result.columns,
+                rows.into(),
+                quantile,
+            ));
         }
     }
     let chart = BarChart {
@@ -37,9 +43,9 @@ pub fn svg(results: &[Results]) -> Option<String> {
 }
 
 /// Returns one bar chart, with a bar for each of `rows` at each load.
-fn panel(title: String, rows: [&Row; 2], quantile: Quantile) -> Panel {
+fn panel(title: String, columns: &[Column], rows: [&Row; 2], quantile: Quantile) -> Panel {
     let mut groups = Vec::new();
-    for (index, column) in COLUMNS.iter().enumerate() {
+    for (index, column) in columns.iter().enumerate() {
         groups.push(Group {
             label: column.to_string(),
             latencies_ms: rows.map(|row| row.latency_us(index, quantile) / 1e3).to_vec(),

@@ -4,11 +4,13 @@
 //! from the quotient of the two latencies that are printed. Rounds with much steal time are left out.
 
 use std::fmt::{self, Display};
+use std::num::{NonZeroU32, ParseIntError};
+use std::str::FromStr;
 
 use crate::report::{Rounded, Spread, steal_note, undisturbed, with_separators};
 use crate::server::Program;
 
-/// The loads, in the order of the tables' columns.
+/// The default loads, in the order of the tables' columns.
 pub const COLUMNS: [Column; 5] = [
     Column::OneClient,
     Column::Rate(100),
@@ -31,6 +33,18 @@ pub enum Column {
     OneClient,
     /// This many sets per second.
     Rate(u32),
+}
+
+impl FromStr for Column {
+    type Err = ParseIntError;
+
+    /// Parses `one`, or a rate.
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        match text {
+            "one" => Ok(Self::OneClient),
+            _ => Ok(Self::Rate(text.parse::<NonZeroU32>()?.get())),
+        }
+    }
 }
 
 impl Display for Column {
@@ -61,17 +75,17 @@ pub struct Row {
     /// The program.
     pub program: Program,
     /// For each column, the sample of each round.
-    pub samples: [Vec<Sample>; COLUMNS.len()],
+    pub samples: Vec<Vec<Sample>>,
     /// The system calls of all members for one set, if they could be counted.
     pub system_calls: Option<f64>,
 }
 
 impl Row {
     /// Creates a row without samples.
-    pub fn new(program: Program) -> Self {
+    pub fn new(program: Program, columns: usize) -> Self {
         Self {
             program,
-            samples: Default::default(),
+            samples: vec![Vec::new(); columns],
             system_calls: None,
         }
     }
@@ -127,6 +141,8 @@ impl Row {
 pub struct Results {
     /// The ensemble size; 1 is a standalone server.
     pub members: usize,
+    /// The loads.
+    pub columns: Vec<Column>,
     /// One row per program. The first is the floor's.
     pub rows: Vec<Row>,
 }
@@ -154,11 +170,11 @@ impl Results {
 
     /// Writes the table of median latencies and system calls.
     fn write_p50(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        header(f, "p50, µs (multiple of the floor)", Some("System calls per write"))?;
+        self.header(f, "p50, µs (multiple of the floor)", Some("System calls per write"))?;
         for row in &self.rows {
             let calls = row.system_calls.map_or("-".to_owned(), |calls| format!("{calls:.1}"));
             let cell = |column| row.cell(Some(self.floor()), column, P50);
-            line(f, &row.label(), cell, Some(&calls))?;
+            self.line(f, &row.label(), cell, Some(&calls))?;
         }
         Ok(())
     }
@@ -170,14 +186,14 @@ impl Results {
             Some(_) => "p99, µs (multiple of ZooKeeper's)",
             None => "p99, µs",
         };
-        header(f, title, None)?;
+        self.header(f, title, None)?;
         for row in &self.rows {
             let cell = |column| {
                 let steals = row.kept(column, |sample| sample.steal_percent);
                 let note = steal_note(&steals, row.samples[column].len());
                 format!("{} {note}", row.cell(zookeeper, column, P99))
             };
-            line(f, &row.label(), cell, None)?;
+            self.line(f, &row.label(), cell, None)?;
         }
         Ok(())
     }
@@ -185,25 +201,47 @@ impl Results {
     /// Writes the table of CPU times. These are means, because the kernel reports CPU time in steps of 10 ms, which is
     /// coarse for a single round.
     fn write_cpu(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        header(f, "CPU time per write, µs", None)?;
+        self.header(f, "CPU time per write, µs", None)?;
         for row in &self.rows {
             let cell = |column| {
                 let rounds = row.kept(column, |sample| sample.cpu_us);
                 Rounded(rounds.iter().sum::<f64>() / rounds.len() as f64).to_string()
             };
-            line(f, &row.label(), cell, None)?;
+            self.line(f, &row.label(), cell, None)?;
         }
         Ok(())
     }
 
     /// Writes the table that shows how much the ratio to the floor varies between rounds.
     fn write_variation(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        header(f, "p50 / floor, middle half of the rounds", None)?;
+        self.header(f, "p50 / floor, middle half of the rounds", None)?;
         for row in &self.rows[1..] {
             let cell = |column| middle_half(&row.ratios(self.floor(), column, P50));
-            line(f, &row.label(), cell, None)?;
+            self.line(f, &row.label(), cell, None)?;
         }
         Ok(())
+    }
+
+    /// Writes the head of a table.
+    fn header(&self, f: &mut fmt::Formatter<'_>, title: &str, last: Option<&str>) -> fmt::Result {
+        self.line(f, title, |column| self.columns[column].to_string(), last)?;
+        let last_rule = if last.is_some() { "---|" } else { "" };
+        writeln!(f, "|---|{}{last_rule}", "---|".repeat(self.columns.len()))
+    }
+
+    /// Writes one row of a table: `first`, a cell for each load, and `last` if there is one.
+    fn line(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        first: &str,
+        cell: impl Fn(usize) -> String,
+        last: Option<&str>,
+    ) -> fmt::Result {
+        let mut cells: Vec<_> = (0..self.columns.len()).map(cell).collect();
+        if let Some(last) = last {
+            cells.push(last.to_owned());
+        }
+        writeln!(f, "| {first} | {} |", cells.join(" | "))
     }
 }
 
@@ -230,7 +268,7 @@ impl Display for Results {
 
 /// Formats the lowest and the highest ratio of `row` to `base` over all loads.
 fn ratio_range(row: &Row, base: &Row, quantile: Quantile) -> String {
-    let columns = 0..COLUMNS.len();
+    let columns = 0..row.samples.len();
     let ratios: Vec<_> = columns.map(|column| row.ratio(base, column, quantile)).collect();
     let Spread { min, max, .. } = Spread::of(&ratios);
     format!("{min:.2} to {max:.2}")
@@ -240,21 +278,6 @@ fn ratio_range(row: &Row, base: &Row, quantile: Quantile) -> String {
 fn middle_half(sorted: &[f64]) -> String {
     let quarter = sorted.len() / 4;
     format!("{:.2} to {:.2}", sorted[quarter], sorted[sorted.len() - 1 - quarter])
-}
-
-fn header(f: &mut fmt::Formatter<'_>, title: &str, last: Option<&str>) -> fmt::Result {
-    line(f, title, |column| COLUMNS[column].to_string(), last)?;
-    let last_rule = if last.is_some() { "---|" } else { "" };
-    writeln!(f, "|---|{}{last_rule}", "---|".repeat(COLUMNS.len()))
-}
-
-/// Writes one row of a table: `first`, a cell for each load, and `last` if there is one.
-fn line(f: &mut fmt::Formatter<'_>, first: &str, cell: impl Fn(usize) -> String, last: Option<&str>) -> fmt::Result {
-    let mut cells: Vec<_> = (0..COLUMNS.len()).map(cell).collect();
-    if let Some(last) = last {
-        cells.push(last.to_owned());
-    }
-    writeln!(f, "| {first} | {} |", cells.join(" | "))
 }
 
 #[cfg(test)]
@@ -274,7 +297,7 @@ pub(super) mod tests {
             });
             Row {
                 program,
-                samples: COLUMNS.map(|_| rounds.to_vec()),
+                samples: vec![rounds.to_vec(); COLUMNS.len()],
                 system_calls,
             }
         };
@@ -291,7 +314,11 @@ pub(super) mod tests {
         for sample in &mut rows[2].samples[4] {
             sample.p50_us *= 2.0;
         }
-        Results { members: 3, rows }
+        Results {
+            members: 3,
+            columns: COLUMNS.to_vec(),
+            rows,
+        }
     }
 
     #[test]
@@ -310,6 +337,21 @@ pub(super) mod tests {
         ] {
             assert!(text.contains(expected), "{expected} is missing from\n{text}");
         }
+    }
+
+    #[test]
+    fn the_tables_have_only_the_selected_loads() {
+        let mut results = example();
+        results.columns = vec!["100".parse().unwrap()];
+        for row in &mut results.rows {
+            row.samples.truncate(1);
+        }
+        let text = results.to_string();
+        assert!(
+            text.contains("| p99, µs (multiple of ZooKeeper's) | 100/s |\n|---|---|\n"),
+            "{text}"
+        );
+        assert!("0".parse::<Column>().is_err());
     }
 
     #[test]

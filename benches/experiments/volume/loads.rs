@@ -15,9 +15,9 @@ use crate::Setup;
 use crate::experiments::etcd;
 use crate::experiments::members::Members;
 use crate::process::host_idle_time;
-use crate::report::{rate, with_separators};
+use crate::report::{Percentile, rate, with_separators};
 use crate::server::SESSION_TIMEOUT;
-use crate::trial::{failed_requests, millis};
+use crate::trial::failed_requests;
 
 /// The sessions that share a fixed rate. Ensembles of three and of five get the same number at each member.
 const SESSIONS: usize = 30;
@@ -42,9 +42,8 @@ pub(super) enum Shape {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Figures {
     pub(super) rate: f64,
-    pub(super) p50_ms: f64,
-    pub(super) p99_ms: f64,
-    pub(super) steal_percent: f64,
+    pub(super) p50_ms: Percentile,
+    pub(super) p99_ms: Percentile,
     pub(super) usage: Usage,
 }
 
@@ -123,9 +122,8 @@ fn measure_zookeeper(load: &Load, members: &Members) -> io::Result<Figures> {
     let readings: Vec<Reading> = readings.take().into_iter().collect::<io::Result<_>>()?;
     Ok(Figures {
         rate: rate(&outcome),
-        p50_ms: millis(outcome.quantile(0.5)),
-        p99_ms: millis(outcome.quantile(0.99)),
-        steal_percent: outcome.steal_percent,
+        p50_ms: Percentile::of(&outcome, 0.5),
+        p99_ms: Percentile::of(&outcome, 0.99),
         usage: readings[0].usage_until(&readings[1]),
     })
 }
@@ -136,12 +134,11 @@ fn measure_etcd(load: &Load, members: &Members) -> io::Result<Figures> {
     let before = Reading::take(members)?;
     let figures = etcd::sets(load)?;
     let usage = before.usage_until(&Reading::take(members)?);
-    let [p50_ms, p99_ms, ..] = figures.latencies_ms;
+    let [p50_ms, p99_ms] = figures.percentiles(load.time, steal.percent());
     Ok(Figures {
         rate: figures.rate,
         p50_ms,
         p99_ms,
-        steal_percent: steal.percent(),
         usage,
     })
 }

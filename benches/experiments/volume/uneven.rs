@@ -67,17 +67,22 @@ pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Re
                     volume.set_model(model.stretched(STRETCH), (round * members + member) as u64);
                 }
                 let figures = load.measure(&deployment.members, &setup, setup.time)?;
-                let p50_ms = figures.p50_ms / f64::from(STRETCH);
-                let p99_ms = figures.p99_ms / f64::from(STRETCH);
+                let p50_ms = figures.p50_ms.divided_by(f64::from(STRETCH));
+                let p99_ms = figures.p99_ms.divided_by(f64::from(STRETCH));
 
-                let mut add =
-                    |row, value, steal| report.add(deployment.program, &format!("{name}: {row}"), value, steal);
-                add("p50 ms", p50_ms, None);
-                add("p99 ms", p99_ms, Some(figures.steal_percent));
-                add("p50 / ideal", p50_ms / ideal_p50_ms, None);
-                add("p99 / ideal", p99_ms / ideal_p99_ms, Some(figures.steal_percent));
+                let program = deployment.program;
+                let mut add = |row, percentile| report.add_percentile(program, &format!("{name}: {row}"), percentile);
+                add("p50 ms", p50_ms);
+                add("p99 ms", p99_ms);
+                add("p50 / ideal", p50_ms.divided_by(ideal_p50_ms));
+                add("p99 / ideal", p99_ms.divided_by(ideal_p99_ms));
                 let writes_per_second = figures.usage.volume_writes_per_second * f64::from(STRETCH);
-                add("writes/s to each volume", writes_per_second, None);
+                report.add(
+                    program,
+                    &format!("{name}: writes/s to each volume"),
+                    writes_per_second,
+                    None,
+                );
             }
         }
     }
