@@ -3,7 +3,7 @@
 mod doc_examples;
 mod packages;
 mod readme;
-#[expect(dead_code, reason = "it only has to compile")]
+#[expect(dead_code, unused_qualifications, reason = "its paths only have to compile")]
 #[path = "../testdata/released-names.rs"]
 mod released_names;
 mod test_scripts;
