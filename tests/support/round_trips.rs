@@ -177,7 +177,7 @@ impl Relay {
             }
 
             let process_id = process.child.id();
-            if links.iter().all(Link::is_settled) && quiescence::is_reached(process_id, self.address().port()) {
+            if self.is_paused(process_id, &mut links) {
                 let pause = Pause {
                     round_trips: released.len(),
                     in_flight: links.iter().map(Link::in_flight).sum(),
@@ -205,6 +205,14 @@ impl Relay {
             in_flight_max: released.into_iter().max().unwrap_or(0),
             finished: Finished { status, stdout, stderr },
         }
+    }
+
+    /// Returns whether the server has answered everything, and the command can do nothing without the held replies.
+    fn is_paused(&self, process_id: u32, links: &mut Vec<Link>) -> bool {
+        let client_ports: Vec<u16> = links.iter().filter_map(Link::client_port).collect();
+        let is_quiescent = || quiescence::is_reached(process_id, self.address().port(), &client_ports);
+        // Before it fell asleep, the command may have opened or closed a connection.
+        links.iter().all(Link::is_settled) && is_quiescent() && !self.transfer(links)
     }
 
     /// Accepts connections and moves bytes, without blocking. Returns whether anything happened.

@@ -83,6 +83,11 @@ impl Link {
         is_answered && self.replies.released.is_empty()
     }
 
+    /// Returns the port of the command's socket, unless the connection was reset.
+    pub(super) fn client_port(&self) -> Option<u16> {
+        Some(self.client.peer_addr().ok()?.port())
+    }
+
     /// Returns the number of requests since the last release.
     pub(super) fn in_flight(&self) -> usize {
         self.requests.frames - self.completed

@@ -1,18 +1,25 @@
-//! Decides from `/proc` whether a command can do nothing until it receives more bytes.
+//! Decides whether a command can do nothing until it receives more bytes.
 //!
 //! Its threads are inspected twice. If all of them sleep both times, and none was scheduled in between, then they slept
 //! all the while, so none has woken another. If the sockets were empty during that time, no bytes will wake one either.
 //! A thread that waits for a CPU or for the disk does not count as sleeping, so the host's load has no effect.
 
-use std::fs;
+use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-/// The states `ESTABLISHED`, `SYN_SENT`, `SYN_RECV` and `LISTEN` in `/proc/net/tcp`.
-const OPEN_STATES: [&str; 4] = ["01", "02", "03", "0A"];
-/// The lengths of both queues of an idle socket. For a listener, they count the connections to accept.
-const EMPTY_QUEUES: &str = "00000000:00000000";
-/// The address 127.0.0.1 as the kernel stores it.
-const LOCALHOST: u32 = u32::from_ne_bytes([127, 0, 0, 1]);
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketType, netlink, recv, send, socket};
+
+/// The type of a socket query and of its response, and the state of an open connection. See sock_diag(7).
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const ESTABLISHED: u8 = 1;
+/// The length of a `nlmsghdr` with an `inet_diag_req_v2`.
+const QUERY_LEN: u32 = 72;
+/// The places of the type, the state, and the lengths of both queues in a `nlmsghdr` with an `inet_diag_msg`.
+const TYPE: Range<usize> = 4..6;
+const STATE: usize = 17;
+const QUEUES: Range<usize> = 72..80;
 
 /// A sleeping thread.
 #[derive(PartialEq, Eq)]
@@ -22,13 +29,15 @@ struct Sleeper {
     switches: Vec<String>,
 }
 
-/// Returns whether a process and its descendants sleep, and no bytes are on their way to or from a local `port`.
-pub(super) fn is_reached(process_id: u32, port: u16) -> bool {
+/// Returns whether a process and its descendants sleep, and no bytes are on their way between the relay's `port`
+/// and any of the `client_ports`.
+pub(super) fn is_reached(process_id: u32, port: u16, client_ports: &[u16]) -> bool {
     let process = process_id.to_string();
     let Some(before) = sleepers(&process) else {
         return false;
     };
-    are_sockets_empty(port) && sleepers(&process) == Some(before)
+    let is_drained = |&client: &u16| is_socket_empty(port, client) && is_socket_empty(client, port);
+    client_ports.iter().all(is_drained) && sleepers(&process) == Some(before)
 }
 
 /// Returns the threads of a process and of its descendants, or `None` if one of them is awake or has just ended.
@@ -65,15 +74,62 @@ fn sleeper(directory: &Path) -> Option<Sleeper> {
     })
 }
 
-/// Returns whether both ends of every connection to `port` have read and acknowledged everything.
-fn are_sockets_empty(port: u16) -> bool {
-    let address = format!("{LOCALHOST:08X}:{port:04X}");
-    let table = fs::read_to_string("/proc/thread-self/net/tcp").expect("/proc is mounted");
-    table.lines().filter(|line| line.contains(&address)).all(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let [_slot, _local, _remote, state, queues, ..] = fields[..] else {
-            panic!("invalid line in /proc/net/tcp: {line}");
-        };
-        !OPEN_STATES.contains(&state) || queues == EMPTY_QUEUES
-    })
+/// Returns whether a socket on loopback has nothing unread or unacknowledged. A closed one counts as empty.
+///
+/// So does every socket if the kernel has no sock_diag. Loopback then still delivers nearly all bytes before the call
+/// that sends them returns.
+fn is_socket_empty(local_port: u16, remote_port: u16) -> bool {
+    let Ok(response) = query_socket(local_port, remote_port) else {
+        return true;
+    };
+    let is_open = response[TYPE] == SOCK_DIAG_BY_FAMILY.to_ne_bytes() && response[STATE] == ESTABLISHED;
+    !is_open || response[QUEUES].iter().all(|&byte| byte == 0)
+}
+
+/// Looks up one TCP socket, and returns the start of the response. `/proc/net/tcp` would take milliseconds.
+fn query_socket(local_port: u16, remote_port: u16) -> io::Result<[u8; QUEUES.end]> {
+    let mut address = [0; 16];
+    address[..4].copy_from_slice(&Ipv4Addr::LOCALHOST.octets());
+    let query: [&[u8]; 12] = [
+        &QUERY_LEN.to_ne_bytes(),
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &(libc::NLM_F_REQUEST as u16).to_ne_bytes(),
+        &[0; 8], // No sequence number and no sender
+        &[libc::AF_INET as u8, libc::IPPROTO_TCP as u8, 0, 0],
+        &[0xff; 4], // Any state
+        &local_port.to_be_bytes(),
+        &remote_port.to_be_bytes(),
+        &address,
+        &address,
+        &[0; 4],    // Any interface
+        &[0xff; 8], // No cookie
+    ];
+
+    let kernel = socket(AddressFamily::NETLINK, SocketType::DGRAM, Some(netlink::SOCK_DIAG))?;
+    send(&kernel, &query.concat(), SendFlags::empty())?;
+    let mut response = [0; QUEUES.end];
+    recv(&kernel, &mut response, RecvFlags::empty())?;
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_socket_is_empty_only_after_its_bytes_are_read() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let mut sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut receiver, remote) = listener.accept().unwrap();
+        let port = receiver.local_addr().unwrap().port();
+        sender.write_all(b"ab").unwrap();
+
+        receiver.read_exact(&mut [0]).unwrap();
+        assert!(!is_socket_empty(port, remote.port()));
+        receiver.read_exact(&mut [0]).unwrap();
+        assert!(is_socket_empty(port, remote.port()));
+    }
 }
