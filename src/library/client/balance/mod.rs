@@ -122,10 +122,31 @@ impl Backend {
     }
 }
 
+/// The sums over all backends, from which [`Policy::Bounded`] derives the limit of each.
+#[derive(Clone, Copy)]
+struct LoadBound {
+    total_open: u64,
+    total_share: u64,
+}
+
+impl LoadBound {
+    /// Returns whether `backend` stays within [`LOAD_MAX_PERCENT`] of its fair load with one more request.
+    fn has_room(self, backend: &Backend, now: Millis) -> bool {
+        let LoadBound {
+            total_open,
+            total_share,
+        } = self;
+        // The fair load is `(total_open + 1) * share / total_share`, and the limit is a percentage of it, rounded up.
+        let open_max = ((total_open + 1) * backend.share(now) * LOAD_MAX_PERCENT).div_ceil(total_share * 100);
+        backend.open < open_max
+    }
+}
+
 /// Distributes requests over a set of weighted backends according to a [`Policy`].
 #[derive(Clone, Debug)]
 pub struct Balancer {
     policy: Policy,
+    /// The backends, sorted by name.
     backends: Vec<Backend>,
     ring: Ring,
 }
@@ -143,18 +164,18 @@ impl Balancer {
     /// Replaces the list of backends, given as names (host:port) and weights. Existing backends keep their state. New
     /// ones are up and get their full share immediately.
     pub fn replace(&mut self, list: &[(&str, u32)]) {
-        let mut previous = std::mem::take(&mut self.backends);
+        let previous = std::mem::take(&mut self.backends);
         // The order of the input must not affect the choice.
         let mut list = list.to_vec();
         list.sort_unstable();
         list.dedup_by_key(|(name, _)| *name);
         for (name, weight) in list.into_iter().filter(|(_, weight)| *weight > 0) {
-            let backend = match previous.iter().position(|backend| *backend.name == *name) {
-                Some(index) => Backend {
+            let backend = match previous.binary_search_by_key(&name, |backend| &*backend.name) {
+                Ok(index) => Backend {
                     weight,
-                    ..previous.swap_remove(index)
+                    ..previous[index].clone()
                 },
-                None => Backend {
+                Err(_) => Backend {
                     name: name.into(),
                     weight,
                     health: ALWAYS_UP,
@@ -334,7 +355,7 @@ impl Balancer {
     }
 
     /// Returns whether a backend takes a key that the ring assigns to it.
-    fn may_take(&self, index: usize, key: &[u8], now: Millis) -> bool {
+    fn may_take(&self, index: usize, key: &[u8], now: Millis, bound: Option<LoadBound>) -> bool {
         let backend = &self.backends[index];
         let share = backend.share(now);
         if share == 0 {
@@ -346,25 +367,25 @@ impl Balancer {
         // which is multiplied out below to avoid divisions.
         let key_rank = u64::from(crc32fast::hash(key).rotate_left(16));
         let has_regained_key = key_rank * backend.full_share() < share << 32;
-        has_regained_key && (self.policy != Policy::Bounded || self.has_room(backend, now))
+        has_regained_key && bound.is_none_or(|bound| bound.has_room(backend, now))
     }
 
-    /// Returns whether `backend` stays within [`LOAD_MAX_PERCENT`] of its fair load with one more request.
-    fn has_room(&self, backend: &Backend, now: Millis) -> bool {
-        let total_open: u64 = self.backends.iter().map(|backend| backend.open).sum();
-        let total_share: u64 = self.backends.iter().map(|backend| backend.share(now)).sum();
-        // The fair load is `(total_open + 1) * share / total_share`, and the limit is a percentage of it, rounded up.
-        let open_max = ((total_open + 1) * backend.share(now) * LOAD_MAX_PERCENT).div_ceil(total_share * 100);
-        backend.open < open_max
+    /// Returns the bound on each backend's load, if the policy has one.
+    fn load_bound(&self, now: Millis) -> Option<LoadBound> {
+        (self.policy == Policy::Bounded).then(|| LoadBound {
+            total_open: self.backends.iter().map(|backend| backend.open).sum(),
+            total_share: self.backends.iter().map(|backend| backend.share(now)).sum(),
+        })
     }
 
     /// Chooses the first backend on the ring that takes `key`.
     fn by_key(&self, key: &[u8], now: Millis) -> Option<usize> {
-        let in_order = self.ring.backends_for(key);
-        if let Some(index) = in_order.iter().find(|index| self.may_take(**index, key, now)) {
-            return Some(*index);
+        let bound = self.load_bound(now);
+        let in_order = || self.ring.backends_for(key);
+        if let Some(index) = in_order().find(|index| self.may_take(*index, key, now, bound)) {
+            return Some(index);
         }
         // If no backend qualifies because all are ramping up, use the first that is up.
-        in_order.into_iter().find(|index| self.backends[*index].share(now) > 0)
+        in_order().find(|index| self.backends[*index].share(now) > 0)
     }
 }

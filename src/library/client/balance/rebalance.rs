@@ -49,9 +49,8 @@ impl Balancer {
         is_allowed: impl Fn(&str) -> bool,
     ) -> Option<Candidate> {
         let to = self.restricted(is_allowed, |balancer| balancer.by_key(key, now))?;
-        let in_order = self.ring.backends_for(key);
-        let preferred = in_order.into_iter().find(|index| [from, to].contains(index));
-        let is_better = preferred == Some(to) && self.may_take(to, key, now);
+        let preferred = self.ring.backends_for(key).find(|index| [from, to].contains(index));
+        let is_better = preferred == Some(to) && self.may_take(to, key, now, self.load_bound(now));
         Some(Candidate { to, is_better })
     }
 

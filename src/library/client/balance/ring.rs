@@ -4,6 +4,8 @@
 //! Invariant: a backend's points depend only on its name, its weight and, with MD5, its share of the total weight. A
 //! key therefore moves only when its backend is removed or a new backend takes it over.
 
+use std::mem::replace;
+
 use md5::{Digest, Md5};
 
 /// Points per unit of a backend's weight, as in nginx.
@@ -82,23 +84,19 @@ impl Ring {
         }
     }
 
-    /// Returns the backend indices in order of preference for `key`.
-    pub(crate) fn backends_for(&self, key: &[u8]) -> Vec<usize> {
+    /// Returns the backend indices in order of preference for `key`. The ring is walked only as far as the caller reads.
+    pub(crate) fn backends_for(&self, key: &[u8]) -> impl Iterator<Item = usize> + use<'_> {
         let hash = match self.hash {
             Hash::Crc32 => crc32fast::hash(key),
             Hash::Md5 => little_endian(&Md5::digest(key)[..4]),
         };
         let first = self.points.partition_point(|(point, _)| *point < hash);
-        let mut order = Vec::with_capacity(self.backend_count);
-        for (_, index) in self.points[first..].iter().chain(&self.points[..first]) {
-            if !order.contains(index) {
-                order.push(*index);
-                if order.len() == self.backend_count {
-                    break;
-                }
-            }
-        }
-        order
+        let clockwise = self.points[first..].iter().chain(&self.points[..first]);
+        let mut is_listed = vec![false; self.backend_count];
+        clockwise
+            .map(|(_, index)| *index)
+            .filter(move |index| !replace(&mut is_listed[*index], true))
+            .take(self.backend_count)
     }
 }
 
@@ -131,9 +129,25 @@ mod tests {
     #[test]
     fn keys_go_where_nginx_sends_them() {
         let ring = Ring::crc32([("10.0.0.1:8080", 1), ("10.0.0.2:8080", 1), ("10.0.0.3:8080", 1)].into_iter());
-        let backend_for = |key: &[u8]| ring.backends_for(key)[0];
+        let backend_for = |key: &[u8]| ring.backends_for(key).next().unwrap();
         assert_eq!(backend_for(b"user1"), 0);
         assert_eq!(backend_for(b"user2"), 2);
         assert_eq!(backend_for(b"user42"), 2);
+    }
+
+    #[test]
+    fn backends_follow_in_the_order_of_their_first_points_after_the_key() {
+        let names: Vec<String> = (0..50).map(|number| format!("10.0.0.{number}:80")).collect();
+        let ring = Ring::crc32(names.iter().map(|name| (name.as_str(), 1)));
+        for key in ["", "user1", "user2"] {
+            let hash = crc32fast::hash(key.as_bytes());
+            let distance_to = |backend: &usize| {
+                let points = ring.points.iter().filter(|(_, index)| index == backend);
+                points.map(|(point, _)| point.wrapping_sub(hash)).min()
+            };
+            let mut expected: Vec<usize> = (0..names.len()).collect();
+            expected.sort_by_cached_key(distance_to);
+            assert_eq!(ring.backends_for(key.as_bytes()).collect::<Vec<_>>(), expected);
+        }
     }
 }

@@ -79,6 +79,8 @@ struct InstancePicker<'w> {
     balancer: Balancer,
     random: SmallRng,
     listing: ServiceListing,
+    /// With `--uri`, the URI of the first instance at each address.
+    uris: BTreeMap<String, Option<String>>,
 }
 
 impl InstancePicker<'_> {
@@ -89,6 +91,7 @@ impl InstancePicker<'_> {
             balancer: Balancer::new(options.by),
             random,
             listing: ServiceListing::default(),
+            uris: BTreeMap::new(),
         }
     }
 
@@ -97,6 +100,9 @@ impl InstancePicker<'_> {
         let backends = listing.backends();
         let backends: Vec<_> = backends.iter().map(|(name, weight)| (name.as_str(), *weight)).collect();
         self.balancer.replace(&backends);
+        if self.options.uri {
+            self.uris = uris_by_address(&listing);
+        }
         self.listing = listing;
     }
 
@@ -132,14 +138,22 @@ impl InstancePicker<'_> {
 
     /// Returns the address or the URI of the instance for `key`, or `None` if no instance is available.
     fn pick(&mut self, session: &Client, key: &[u8]) -> Option<String> {
-        let picked = self.balancer.pick(key, session.now(), &mut self.random)?.to_owned();
+        let picked = self.balancer.pick(key, session.now(), &mut self.random)?;
         if !self.options.uri {
-            return Some(picked);
+            return Some(picked.to_owned());
         }
-        let mut instances = self.listing.instances.values();
-        let instance = instances.find(|instance| instance.address().as_ref() == Some(&picked))?;
-        instance.uri()
+        self.uris.get(picked)?.clone()
     }
+}
+
+fn uris_by_address(listing: &ServiceListing) -> BTreeMap<String, Option<String>> {
+    let mut uris = BTreeMap::new();
+    for instance in listing.instances.values() {
+        if let Some(address) = instance.address() {
+            uris.entry(address).or_insert_with(|| instance.uri());
+        }
+    }
+    uris
 }
 
 /// Prints an instance for each line of standard input, and follows the service meanwhile.
