@@ -5,8 +5,10 @@
 //!
 //! Invariant: a root that was found missing is created and read again, because another client may create it first.
 
+use client::internal::{decoded, owned_acl};
 use client::path::parent;
 use client::{Acl, Client, ClientError, CreateMode};
+use proto::record::{GetAclRequest, GetAclResponse, Request};
 use tree::acl::perms;
 
 use crate::paths::or_root;
@@ -22,20 +24,43 @@ pub(crate) async fn inherit(client: &Client, root: &str) -> Result<Option<Client
 
 /// Returns the handle with which to create the missing znode `path` and its missing ancestors, or `None` if the
 /// nearest ancestor does not protect them.
-pub(crate) async fn protector_of(client: &Client, path: &str) -> Result<Option<Client>, ClientError> {
+async fn protector_of(client: &Client, path: &str) -> Result<Option<Client>, ClientError> {
     if client.chosen_acl().is_some() {
         return Ok(Some(client.clone()));
     }
     let mut ancestor = path;
     while !ancestor.is_empty() {
         ancestor = parent(ancestor);
-        match read(client, ancestor).await? {
-            Some(acl) if lets_anyone_create(&acl) => break,
-            Some(acl) => return copy(client, ancestor, acl).map(Some),
-            None => {}
+        if let Some(acl) = read(client, ancestor).await? {
+            return protector(client, ancestor, acl);
         }
     }
     Ok(None)
+}
+
+/// Returns the result of [`protector_of`] for a new child of each of `parents`. The reads are pipelined.
+pub(crate) async fn protectors_below(client: &Client, parents: &[String]) -> Result<Vec<Option<Client>>, ClientError> {
+    if client.chosen_acl().is_some() {
+        return Ok(vec![Some(client.clone()); parents.len()]);
+    }
+    let paths: Vec<String> = parents.iter().map(|path| or_root(path).to_owned()).collect();
+    let requests = paths.iter().map(|path| GetAclRequest { path: path.into() });
+    let requests: Vec<_> = requests.map(Request::GetAcl).collect();
+    let replies = client.read_all(&requests, &paths).await;
+
+    let mut protectors = Vec::with_capacity(parents.len());
+    for (path, reply) in parents.iter().zip(replies) {
+        let found = match reply? {
+            Some(reply) => {
+                let response: GetAclResponse<'_> = decoded(&reply.record, path)?;
+                let acl = response.acl.into_iter().map(owned_acl).collect();
+                protector(client, path, or_open(acl))?
+            }
+            None => protector_of(client, path).await?,
+        };
+        protectors.push(found);
+    }
+    Ok(protectors)
 }
 
 /// Returns the handle with which to create the missing root of a recipe.
@@ -72,14 +97,21 @@ pub(crate) fn transient_parent_mode(client: &Client) -> CreateMode {
 
 /// Returns the ACL of `path`, or `None` if it does not exist.
 async fn read(client: &Client, path: &str) -> Result<Option<Vec<Acl<'static>>>, ClientError> {
-    let Some((mut acl, _)) = Box::pin(client.get_acl(or_root(path))).await? else {
+    let found = Box::pin(client.get_acl(or_root(path))).await?;
+    Ok(found.map(|(acl, _)| or_open(acl)))
+}
+
+/// Replaces an empty ACL, which no request may contain. ClickHouse Keeper reports the open ACL in that way.
+fn or_open(acl: Vec<Acl<'static>>) -> Vec<Acl<'static>> {
+    if acl.is_empty() { vec![Acl::open()] } else { acl }
+}
+
+/// Returns the handle for the new descendants of `path`, or `None` if its `acl` does not protect them.
+fn protector(client: &Client, path: &str, acl: Vec<Acl<'static>>) -> Result<Option<Client>, ClientError> {
+    if lets_anyone_create(&acl) {
         return Ok(None);
-    };
-    // ClickHouse Keeper reports the open ACL as an empty list, which no request may contain.
-    if acl.is_empty() {
-        acl.push(Acl::open());
     }
-    Ok(Some(acl))
+    copy(client, path, acl).map(Some)
 }
 
 /// Returns a handle that creates znodes with `acl`, which was read from `path`.

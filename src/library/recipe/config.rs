@@ -13,7 +13,7 @@ use client::{Client, ClientError, CreateMode, Znode};
 use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
 use tree::code::Code;
 
-use crate::acl::{creator_of_root, inherit, protector_of};
+use crate::acl::{creator_of_root, inherit, protectors_below};
 use crate::cache::{ROUNDS_MAX, Snapshot};
 use crate::paths::{child, or_root, validate, without_outer_slashes};
 use crate::reads::NO_WATCH;
@@ -143,13 +143,7 @@ pub async fn write(
     for _ in 0..ATTEMPTS_MAX {
         client.sync(root).await?;
         let view = View::read(client, root, Depth::All, NO_WATCH).await?;
-        let mut plan = Plan {
-            client,
-            root,
-            view,
-            ops: Vec::new(),
-        };
-
+        let mut plan = Plan::new(client, root, view);
         plan.set(wanted);
         plan.unset(unwanted);
         if plan.ops.is_empty() {
@@ -195,10 +189,26 @@ struct Plan<'a> {
     root: &'a str,
     /// The tree as it is after `ops`.
     view: View,
+    /// The paths that are or were in `view`, by their key.
+    paths_by_key: BTreeMap<String, BTreeSet<String>>,
     ops: Vec<MultiOp<'a>>,
 }
 
 impl<'a> Plan<'a> {
+    fn new(client: &'a Client, root: &'a str, view: View) -> Plan<'a> {
+        let mut paths_by_key = BTreeMap::<_, BTreeSet<_>>::new();
+        for path in view.znodes().keys() {
+            paths_by_key.entry(key_of(path)).or_default().insert(path.clone());
+        }
+        Plan {
+            client,
+            root,
+            view,
+            paths_by_key,
+            ops: Vec::new(),
+        }
+    }
+
     fn set(&mut self, wanted: &'a [(String, String)]) {
         // Archaius's layout has dots in the names of the root's children.
         let is_flat = self
@@ -221,23 +231,41 @@ impl<'a> Plan<'a> {
 
     /// Gives each new znode the ACL of its nearest ancestor if that protects it, and otherwise that of `fallback`.
     async fn choose_acls(&mut self, fallback: &Client) -> Result<(), ClientError> {
+        let parents = self.outer_parents();
+        let protectors = protectors_below(self.client, &parents).await?;
+        let chosen = protectors
+            .iter()
+            .map(|protector| protector.as_ref().unwrap_or(fallback).default_acl());
+
         // The ACL for the new children of each path. Parents are created before their children.
-        let mut acls = BTreeMap::new();
+        let mut acls: BTreeMap<_, _> = parents.into_iter().zip(chosen).collect();
         for op in &mut self.ops {
             let MultiOp::Create(request) = op else {
                 continue;
             };
             let path = request.path.as_deref().unwrap_or_default();
-            let above = parent(path);
-            if !acls.contains_key(above) {
-                let protector = protector_of(self.client, path).await?;
-                acls.insert(above.to_owned(), protector.as_ref().unwrap_or(fallback).default_acl());
-            }
-            let acl = acls[above].clone();
+            let acl = acls[parent(path)].clone();
             acls.insert(path.to_owned(), acl.clone());
             request.acl = Some(acl);
         }
         Ok(())
+    }
+
+    /// Returns the parents of new znodes that the plan has not created before those children.
+    fn outer_parents(&self) -> Vec<String> {
+        let mut known = BTreeSet::new();
+        let mut parents = Vec::new();
+        for op in &self.ops {
+            let MultiOp::Create(request) = op else {
+                continue;
+            };
+            let path = request.path.as_deref().unwrap_or_default();
+            if known.insert(parent(path)) {
+                parents.push(parent(path).to_owned());
+            }
+            known.insert(path);
+        }
+        parents
     }
 
     /// Creates the missing znodes between the root and `path`.
@@ -275,18 +303,12 @@ impl<'a> Plan<'a> {
     /// Returns the znodes that hold the setting `key`. There are several if both layouts were used for it.
     fn paths_of(&self, key: &str) -> Vec<String> {
         let key = key_of(without_outer_slashes(key));
-        // In both layouts, the path starts with the key's first component.
-        let first = key.split('.').next().unwrap_or(&key);
-        let following = self.view.znodes().range(first.to_owned()..);
-
-        let mut paths = Vec::new();
-        for (path, node) in following.take_while(|(path, _)| path.starts_with(first)) {
-            let has_key = path.len() == key.len() && key_of(path) == key;
-            if has_key && is_setting(&self.view, path, node) {
-                paths.push(path.clone());
-            }
-        }
-        paths
+        let candidates = self.paths_by_key.get(&key).into_iter().flatten();
+        let holds_setting = |path: &&String| {
+            let node = self.view.znodes().get(*path);
+            node.is_some_and(|node| is_setting(&self.view, path, node))
+        };
+        candidates.filter(holds_setting).cloned().collect()
     }
 
     /// Sets the data of a znode, or creates it.
@@ -301,6 +323,10 @@ impl<'a> Plan<'a> {
             stat,
         };
         let previous = self.view.znodes_mut().insert(below.to_owned(), node);
+        self.paths_by_key
+            .entry(key_of(below))
+            .or_default()
+            .insert(below.to_owned());
 
         let op = match previous {
             Some(_) => MultiOp::SetData(SetDataRequest {

@@ -8,6 +8,7 @@ mod target;
 mod template;
 mod variables;
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::Path;
 use std::process::ExitCode;
@@ -162,8 +163,9 @@ fn missing_root(path: &str) -> String {
 impl Set {
     /// Returns the settings to write, including those from files.
     fn values(&self) -> Result<Vec<(String, String)>, CommandError> {
+        let unset: BTreeSet<&String> = self.unset.iter().collect();
         for (key, _) in self.settings.iter().chain(&self.file) {
-            if self.unset.contains(key) {
+            if unset.contains(key) {
                 return Err(format!("{key} is both set and unset; give only one of the two").into());
             }
         }
