@@ -29,6 +29,7 @@ use crate::ephemerals::{Cleanup, Ephemerals, random_uuid};
 use crate::paths::{child, validate};
 use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::waiting;
+use crate::search;
 
 /// The znode that lets all participants enter a double barrier.
 const READY: &str = "ready";
@@ -294,13 +295,11 @@ impl DoubleBarrier {
 
     /// Returns whether a participant is present that arrived before the transaction `czxid`.
     async fn is_occupied(&self, czxid: i64) -> Result<bool, ClientError> {
-        for name in self.children().await? {
-            let member = self.client.exists(&child(&self.path, &name), NO_WATCH).await?;
-            if name != READY && member.is_some_and(|member| member.czxid < czxid) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let mut names = self.children().await?;
+        names.retain(|name| name != READY);
+        let paths: Vec<String> = names.iter().map(|name| child(&self.path, name)).collect();
+        let earlier = search::position(&self.client, &paths, |member| member.czxid < czxid).await?;
+        Ok(earlier.is_some())
     }
 
     /// Leaves the barrier, and waits until all participants have left. `place` is the znode that
@@ -323,7 +322,7 @@ impl DoubleBarrier {
             names.retain(|name| name != READY);
             names.sort_unstable();
             match &group {
-                Some(group) => names.retain(|name| group.contains(name)),
+                Some(group) => names.retain(|name| group.binary_search(name).is_ok()),
                 None => group = Some(names.clone()),
             }
 

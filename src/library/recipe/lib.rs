@@ -35,6 +35,7 @@ pub mod queue;
 mod reads;
 mod recovery;
 mod registration;
+mod search;
 pub mod semaphore;
 pub mod sequence;
 pub mod services;

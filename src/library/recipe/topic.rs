@@ -1,27 +1,29 @@
 //! A publish/subscribe topic: an ordered log of messages that any client can read, now or later.
 //!
 //! `publish` creates a sequential znode, whose sequence number is the message's offset. The parent `messages` is never
-//! deleted, so offsets never restart.
+//! deleted, so offsets never restart. Many messages share one transaction.
 //!
 //! Invariant: a named subscription resumes after its last confirmed message, whichever client uses it, and only one
 //! client uses it at a time.
 //!
 //! A reader requests one offset after another. It does not list the children, because a topic may have very many;
 //! `offsets` describes the exception. With each request it checks that the previous message is still the same
-//! (`bookmark`).
+//! (`bookmark`). A reader that is behind requests many offsets at once (`backlog`).
 
+mod backlog;
 mod bookmark;
 mod offsets;
+mod pruning;
 mod retention;
+mod subscription;
 
-use client::internal::{Attempts, Failure, delete};
-use client::{Client, ClientError, CreateMode, OpOutcome, State};
+use client::{Client, ClientError, CreateMode, OpOutcome, REQUEST_TOO_LARGE, Znode};
 use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;
 
 use crate::acl::creator_below;
-use crate::ephemerals::{Ephemerals, sequence_number};
+use crate::ephemerals::sequence_number;
 use crate::lock::{Lock, Mode};
 use crate::once::{ExactlyOnce, OnceError};
 use crate::paths::{child, or_root};
@@ -30,13 +32,21 @@ use crate::recovery::waiting;
 use crate::sequence::{catch_up, next_number};
 use bookmark::{Bookmark, SeenMessage};
 use offsets::{MESSAGE, Offsets, message_path};
+use pruning::{Trigger, prune};
 use retention::{AgeChange, RetentionChange};
 pub use retention::{RETAINED_DEFAULT, Retention};
+pub use subscription::Subscription;
 
 /// A publisher applies the retention policy once per this many messages.
 const PRUNE_EVERY: u64 = 64;
-/// The maximum number of old messages deleted in one transaction.
-const PRUNE_BATCH: usize = 256;
+/// The most messages in one transaction.
+const BATCH_LEN_MAX: usize = 500;
+/// The most bytes in a transaction of several messages, far below the default `jute.maxbuffer`.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The encoded size of a create with a usual ACL, without its path and data.
+const CREATE_BYTES: usize = 100;
+/// The number by which the length of a rejected transaction is divided.
+const SHRINK_DIVISOR: usize = 8;
 
 /// A message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +68,8 @@ pub struct Topic {
     once: ExactlyOnce,
     /// The number of messages that this handle has published.
     published_count: u64,
+    /// The most messages in one transaction. It shrinks if the server's size limit is lower than expected.
+    batch_len_max: usize,
     bookmark: Bookmark,
 }
 
@@ -75,6 +87,7 @@ impl Topic {
             change: RetentionChange::from_default_to(retention),
             once,
             published_count: 0,
+            batch_len_max: BATCH_LEN_MAX,
             bookmark: Bookmark::default(),
         }
     }
@@ -123,20 +136,42 @@ impl Topic {
         data: &[u8],
         report: impl FnOnce(Option<i64>),
     ) -> Result<Option<i64>, ClientError> {
-        if self.published_count == 0 {
-            Box::pin(self.prepare()).await?;
-        }
-        let offset = self.append(data).await?;
-        report(offset);
-
-        if self.published_count.is_multiple_of(PRUNE_EVERY) {
-            self.prune(offset).await.map_err(|error| {
-                let problem = format!("the message was published, but old messages cannot be deleted: {error}");
-                ClientError::invalid_data(&self.path, problem)
-            })?;
-        }
-        self.published_count += 1;
+        let mut report = Some(report);
+        let mut offset = None;
+        let on_published = |offsets: &[Option<i64>]| {
+            offset = offsets[0];
+            if let Some(report) = report.take() {
+                report(offset);
+            }
+        };
+        self.publish_all(&[data], on_published).await?;
         Ok(offset)
+    }
+
+    /// Publishes messages in order, each exactly once, and up to 500 in one transaction. After each transaction,
+    /// `report` gets the offsets of its messages, which are `None` if the reply was lost.
+    ///
+    /// # Errors
+    /// The same as [`publish`](Topic::publish). If the server rejects a message, those before it are published, and
+    /// none after it. If the outcome cannot be determined, that concerns the one transaction after the reported ones.
+    pub async fn publish_all(
+        &mut self,
+        messages: &[&[u8]],
+        mut report: impl FnMut(&[Option<i64>]),
+    ) -> Result<(), ClientError> {
+        let mut unsent = messages;
+        while !unsent.is_empty() {
+            if self.published_count == 0 {
+                Box::pin(self.prepare()).await?;
+            }
+            let offsets = Box::pin(self.append(unsent)).await?;
+            report(&offsets);
+
+            Box::pin(self.prune_if_due(&offsets)).await?;
+            self.published_count += offsets.len() as u64;
+            unsent = &unsent[offsets.len()..];
+        }
+        Ok(())
     }
 
     /// Stores this handle's retention, and repairs the sequence counter of a topic that was copied.
@@ -149,24 +184,31 @@ impl Topic {
         Ok(())
     }
 
-    /// Creates the znode of a message. Returns its offset, or `None` if the reply was lost.
-    async fn append(&mut self, data: &[u8]) -> Result<Option<i64>, ClientError> {
+    /// Creates the znodes of one or more of the first `messages`, in one transaction. Returns the offset of each, or
+    /// `None` if the reply was lost.
+    async fn append(&mut self, messages: &[&[u8]]) -> Result<Vec<Option<i64>>, ClientError> {
         let path = format!("{}/{MESSAGE}", self.messages_path());
+        let mut count = batch_len(messages, &path).min(self.batch_len_max);
         let mut has_caught_up = false;
         loop {
             let mode = CreateMode::PersistentSequential;
             let creator = creator_below(&self.client, &self.path).await?;
-            let ops = [creator.create_op(path.as_str(), data, mode)];
+            let creates = messages[..count]
+                .iter()
+                .map(|data| creator.create_op(path.as_str(), data, mode));
+            let ops: Vec<_> = creates.collect();
             match self.once.commit_as(&creator, &ops).await {
-                Ok(Some(outcomes)) => {
-                    let [OpOutcome::Created(path)] = &outcomes[..] else {
-                        unreachable!("the only operation was a create")
-                    };
-                    return Ok(sequence_number(path));
-                }
-                Ok(None) => return Ok(None),
+                Ok(Some(outcomes)) => return Ok((0..count).map(|index| offset_of(outcomes.get(index))).collect()),
+                Ok(None) => return Ok(vec![None; count]),
                 Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
                     creator.ensure(&self.messages_path(), CreateMode::Persistent).await?;
+                }
+                // Fewer messages may be accepted, for example within a quota.
+                Err(OnceError::Refused { code, .. }) if count > 1 => {
+                    count = count.div_ceil(SHRINK_DIVISOR);
+                    if code == REQUEST_TOO_LARGE {
+                        self.batch_len_max = count;
+                    }
                 }
                 Err(OnceError::Refused { code, .. }) if code == Code::NodeExists.to_i32() && !has_caught_up => {
                     catch_up(&self.client, &self.messages_path()).await?;
@@ -177,59 +219,21 @@ impl Topic {
         }
     }
 
-    /// Deletes the messages outside the retention policy, oldest first. Other publishers may do the same concurrently.
-    async fn prune(&self, published_offset: Option<i64>) -> Result<(), ClientError> {
-        let offsets = self.offsets().await?;
-        // Another publisher may have changed the policy, so read it again.
-        let no_change = RetentionChange::default();
-        let retention = Box::pin(no_change.store(&self.client, &self.path, offsets.count())).await?;
-
-        // Ages are measured on the leader's clock, from the message that was just published.
-        let mut oldest_ms = None;
-        if let Some((offset, age_ms)) = published_offset.zip(retention.age_ms) {
-            let stat = self.client.exists(&self.message_path(offset), NO_WATCH).await?;
-            oldest_ms = stat.map(|stat| stat.ctime.saturating_sub(age_ms));
-        }
-
-        // The oldest `excess` messages are deleted whatever their age.
-        let excess = offsets.count() - i64::from(retention.count);
-        let mut old = Vec::new();
-        for (position, offset) in (0..).zip(offsets.ascending()) {
-            let path = self.message_path(offset);
-            if position >= excess && !self.is_too_old(&path, oldest_ms).await? {
-                break;
-            }
-            old.push(path);
-            if old.len() == PRUNE_BATCH {
-                self.delete_messages(&old).await?;
-                old.clear();
-            }
-        }
-        self.delete_messages(&old).await
-    }
-
-    async fn is_too_old(&self, message: &str, oldest_ms: Option<i64>) -> Result<bool, ClientError> {
-        let Some(oldest_ms) = oldest_ms else {
-            return Ok(false);
+    /// Deletes old messages if that is due after one of the new ones, which have these `offsets`.
+    async fn prune_if_due(&self, offsets: &[Option<i64>]) -> Result<(), ClientError> {
+        let is_due = |index: &usize| (self.published_count + *index as u64).is_multiple_of(PRUNE_EVERY);
+        let Some(index) = (0..offsets.len()).rfind(is_due) else {
+            return Ok(());
         };
-        let stat = self.client.exists(message, NO_WATCH).await?;
-        Ok(stat.is_none_or(|stat| stat.ctime < oldest_ms))
-    }
-
-    async fn delete_messages(&self, messages: &[String]) -> Result<(), ClientError> {
-        if messages.is_empty() {
-            return Ok(());
-        }
-        let ops = messages.iter().map(|path| delete(path.as_str())).collect();
-        let outcome = self.client.multi(ops).await;
-        if outcome.is_ok() {
-            return Ok(());
-        }
-        // Another client already deleted one of them, so delete them one by one.
-        for path in messages {
-            self.client.remove(path).await?;
-        }
-        Ok(())
+        let trigger = Trigger {
+            offset: offsets[index],
+            later_count: offsets[index + 1..].len() as i64,
+        };
+        let outcome = prune(&self.client, &self.path, &self.messages_path(), trigger).await;
+        outcome.map_err(|error| {
+            let problem = format!("the message was published, but old messages cannot be deleted: {error}");
+            ClientError::invalid_data(&self.path, problem)
+        })
     }
 
     /// Returns the offset of the oldest message and the offset of the next one to be published.
@@ -263,6 +267,54 @@ impl Topic {
         Box::pin(topic.wait_for_message(offset, deadline, &self.bookmark)).await
     }
 
+    /// Like [`read`](Topic::read), and also returns messages that directly follow the first, up to `count_max` in all.
+    /// Returns no message if `deadline` passes first.
+    ///
+    /// A reader that continues after each result gets more with each call while it is behind, up to about 200.
+    ///
+    /// # Errors
+    /// The same as [`read`](Topic::read).
+    pub async fn read_many(
+        &self,
+        offset: i64,
+        count_max: usize,
+        deadline: Option<Millis>,
+    ) -> Result<Vec<Message>, ClientError> {
+        let messages = Box::pin(self.read_backlog(offset, count_max, deadline)).await?;
+        if !messages.is_empty() {
+            return Ok(messages);
+        }
+        let message = self.read(offset, deadline).await?;
+        Ok(message.into_iter().collect())
+    }
+
+    /// Returns consecutive messages from `offset` on, if the last read has ended there without a wait.
+    async fn read_backlog(
+        &self,
+        offset: i64,
+        count_max: usize,
+        deadline: Option<Millis>,
+    ) -> Result<Vec<Message>, ClientError> {
+        let Some(position) = self.bookmark.at(offset) else {
+            return Ok(Vec::new());
+        };
+        let count = position.count.min(count_max);
+        if count <= 1 {
+            return Ok(Vec::new());
+        }
+
+        let client = waiting(&self.client, deadline);
+        let nodes = backlog::read(&client, &self.messages_path(), offset, count, position.seen).await?;
+        let numbered = (offset..=i64::MAX).zip(nodes);
+        let messages: Vec<Message> = numbered
+            .map(|(offset, node)| deliver(offset, node, &self.bookmark))
+            .collect();
+        if let Some(len_max) = messages.iter().map(|message| message.data.len()).max() {
+            self.bookmark.allow(backlog::next_count(messages.len(), len_max));
+        }
+        Ok(messages)
+    }
+
     async fn wait_for_message(
         &self,
         requested: i64,
@@ -270,13 +322,17 @@ impl Topic {
         bookmark: &Bookmark,
     ) -> Result<Option<Message>, ClientError> {
         let mut offset = requested;
-        let mut seen = bookmark.before(requested);
+        let mut seen = bookmark.at(requested).map(|position| position.seen);
         // The end of the topic, as of the previous iteration or read.
         let mut known_end = seen.map_or(0, |seen| seen.offset + 1);
         let mut is_last_try = false;
+        let mut has_waited = false;
         loop {
             let changes = self.client.change_count();
             if let Some(message) = self.get_message(offset, seen, bookmark).await? {
+                if !has_waited {
+                    bookmark.allow(backlog::next_count(1, message.data.len()));
+                }
                 return Ok(Some(message));
             }
 
@@ -317,6 +373,7 @@ impl Topic {
                 continue;
             }
             let has_changed = self.client.wait_for_change_until(changes, deadline).await;
+            has_waited = true;
             if !has_changed {
                 if is_last_try {
                     return Ok(None);
@@ -342,13 +399,7 @@ impl Topic {
         let (node, checked) = Box::pin(future::zip(get, self.check_unchanged(seen, bookmark))).await;
         checked?;
 
-        let Some(node) = node? else { return Ok(None) };
-        bookmark.set(offset.saturating_add(1), SeenMessage::new(offset, &node.stat));
-        Ok(Some(Message {
-            offset,
-            data: node.data,
-            time_ms: node.stat.ctime,
-        }))
+        Ok(node?.map(|node| deliver(offset, node, bookmark)))
     }
 
     /// Fails if another message has the offset of `seen`. It may have no message, because old ones are deleted.
@@ -384,93 +435,34 @@ impl Topic {
             return Ok(None);
         };
 
-        let node = held.client().get(&path, NO_WATCH).await?;
-        let (data, version) = match node {
-            Some(node) => (node.data, node.stat.version),
-            None => (Vec::new(), 0),
-        };
-        let next = parse_position(&data, &path)?;
-        Ok(Some(Subscription {
-            client: self.client.clone(),
-            path,
-            held,
-            next,
-            version,
-        }))
+        Subscription::load(&self.client, path, held).await.map(Some)
     }
 }
 
-/// Parses the data of the subscription at `path`. Returns `None` if it has no position yet.
-fn parse_position(data: &[u8], path: &str) -> Result<Option<i64>, ClientError> {
-    let text = String::from_utf8_lossy(data);
-    let text = text.trim();
-    if text.is_empty() {
-        return Ok(None);
-    }
-    match text.parse() {
-        Ok(offset) => Ok(Some(offset)),
-        Err(_) => Err(ClientError::invalid_data(
-            path,
-            format!("{text:?} is not a valid offset"),
-        )),
+/// Returns how many of the first `messages` fit into one transaction, if each is created with `path`. It is at least 1.
+fn batch_len(messages: &[&[u8]], path: &str) -> usize {
+    let mut bytes = 0;
+    let fitting = messages.iter().take_while(|data| {
+        bytes += CREATE_BYTES + path.len() + data.len();
+        bytes <= BATCH_BYTES_MAX
+    });
+    fitting.count().max(1)
+}
+
+/// Returns the offset of a new message, from the result of its create.
+fn offset_of(outcome: Option<&OpOutcome>) -> Option<i64> {
+    match outcome? {
+        OpOutcome::Created(path) => sequence_number(path),
+        OpOutcome::Other => None,
     }
 }
 
-/// A named subscription that this client holds.
-pub struct Subscription {
-    client: Client,
-    path: String,
-    /// The lock that keeps other clients from using this subscription.
-    pub held: Ephemerals,
-    /// The offset of the next message, or `None` for a new subscription.
-    pub next: Option<i64>,
-    version: i32,
-}
-
-impl Subscription {
-    /// Records that all messages before `next` have been processed.
-    ///
-    /// # Errors
-    /// If the server rejects a request, another client has taken over the subscription, or every attempt loses its
-    /// connection.
-    pub async fn confirm(&mut self, next: i64) -> Result<(), ClientError> {
-        let text = next.to_string();
-        let mut attempts = Attempts::default();
-        self.version = loop {
-            match self.client.set(&self.path, text.as_bytes(), self.version).await {
-                Ok(stat) => break stat.version,
-                Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
-                    return Err(ClientError::refused(code, &self.path));
-                }
-                // Our own write may have been applied, so check what changed the version.
-                Err(_) => {
-                    // Pause before the check, because the subscription can be lost during the pause.
-                    attempts.count_and_wait(&self.client).await?;
-                    if self.was_written(text.as_bytes()).await? {
-                        break self.version + 1;
-                    }
-                    attempts.check_limit()?;
-                }
-            }
-        };
-        self.next = Some(next);
-        Ok(())
-    }
-
-    /// Returns true if `data` is the only write since our last one, and false if there was none and it may be repeated.
-    /// Fails if the subscription is no longer ours.
-    async fn was_written(&self, data: &[u8]) -> Result<bool, ClientError> {
-        self.client.sync(&self.path).await?;
-        let Some(node) = self.client.get(&self.path, NO_WATCH).await? else {
-            return Err(ClientError::SessionExpired);
-        };
-        let is_held = self.client.session() == Some(self.held.session());
-        let writes_since = node.stat.version - self.version;
-        match writes_since {
-            1 if node.data == data => Ok(true),
-            0 if is_held => Ok(false),
-            _ if self.client.state() == State::Closed => Err(ClientError::closed()),
-            _ => Err(ClientError::SessionExpired),
-        }
+/// Converts the znode at `offset`, and moves `bookmark` after it.
+fn deliver(offset: i64, node: Znode, bookmark: &Bookmark) -> Message {
+    bookmark.set(offset.saturating_add(1), SeenMessage::new(offset, &node.stat));
+    Message {
+        offset,
+        data: node.data,
+        time_ms: node.stat.ctime,
     }
 }

@@ -36,21 +36,36 @@ impl SeenMessage {
 /// Where the last read of a topic's handle has ended.
 #[derive(Default)]
 pub(super) struct Bookmark {
-    /// The offset of the read that would continue the last one, and the message before it.
-    position: Mutex<Option<(i64, SeenMessage)>>,
+    position: Mutex<Option<Position>>,
+}
+
+/// What the read needs that continues the last one.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    /// The offset of that read.
+    pub next: i64,
+    /// The message before it.
+    pub seen: SeenMessage,
+    /// The number of messages that it may request at once.
+    pub count: usize,
 }
 
 impl Bookmark {
-    /// Returns the message before `offset`, if a read of that offset continues the last read. Any other read is a new
-    /// start.
-    pub(crate) fn before(&self, offset: i64) -> Option<SeenMessage> {
-        let (next, seen) = (*self.lock())?;
-        (next == offset).then_some(seen)
+    /// Returns the position, if a read of `offset` continues the last read. Any other read is a new start.
+    pub(crate) fn at(&self, offset: i64) -> Option<Position> {
+        self.lock().filter(|position| position.next == offset)
     }
 
     /// Records that `seen` is the last message before the offset `next`.
     pub(crate) fn set(&self, next: i64, seen: SeenMessage) {
-        *self.lock() = Some((next, seen));
+        *self.lock() = Some(Position { next, seen, count: 1 });
+    }
+
+    /// Lets the read that continues the last one request `count` messages, because the reader is behind.
+    pub(crate) fn allow(&self, count: usize) {
+        if let Some(position) = &mut *self.lock() {
+            position.count = count;
+        }
     }
 
     /// Makes the next read a new start, whatever its offset.
@@ -58,7 +73,7 @@ impl Bookmark {
         *self.lock() = None;
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<(i64, SeenMessage)>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Position>> {
         self.position.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -13,6 +13,8 @@ use crate::reads::NO_WATCH;
 
 /// The default number of messages to retain.
 pub const RETAINED_DEFAULT: u32 = 10_000;
+/// The name of the znode with the policy.
+const RETENTION: &str = "retention";
 
 /// The retention policy of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -68,7 +70,7 @@ impl RetentionChange {
         topic: &str,
         message_count: i64,
     ) -> Result<Retention, ClientError> {
-        let path = child(topic, "retention");
+        let path = child(topic, RETENTION);
         let mut attempts = Attempts::default();
         loop {
             let Some(node) = client.get(&path, NO_WATCH).await? else {
@@ -97,6 +99,13 @@ impl RetentionChange {
             },
         }
     }
+}
+
+/// Returns the stored policy of `topic`, if it has one.
+pub(super) async fn read(client: &Client, topic: &str) -> Result<Option<Retention>, ClientError> {
+    let path = child(topic, RETENTION);
+    let node = client.get(&path, NO_WATCH).await?;
+    node.map(|node| decode(&node.data, &path)).transpose()
 }
 
 fn encode(retention: Retention) -> Vec<u8> {

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::ClientError;
+use futures_lite::future;
+use ids::Millis;
 use output::stdout::{is_output_lost, is_pipe_closed, print_item, print_json};
 use output::{errln, outln};
 use recipe::topic::{Message, Retention, Subscription, Topic};
@@ -22,7 +24,9 @@ use crate::options::recipe::{RecipeArguments, node_name};
 
 /// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
 /// every message.
-const CONFIRM_BATCH_LEN: i64 = 100;
+const CONFIRM_BATCH_LEN: usize = 100;
+/// The most lines that `publish --lines` sends together. A signal takes effect between such batches.
+const PUBLISH_BATCH_LEN_MAX: usize = 500;
 /// The exit code if a message cannot be printed. A closed pipe is not a failure.
 const PRINT_FAILED: u8 = 1;
 
@@ -154,9 +158,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
                 }
                 topic
             };
-            // Each message is a transaction of its own, so a signal can take effect after each one.
-            let batch_len_max = 1;
-            input.send(&arguments.client, batch_len_max, open, publish)
+            input.send(&arguments.client, PUBLISH_BATCH_LEN_MAX, open, publish)
         }
         Action::Subscribe(options) => Job::execute(&arguments.client, options.timeout, async |job| {
             Box::pin(subscribe(job, options)).await
@@ -165,17 +167,25 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
 }
 
 async fn publish(topic: &mut Topic, messages: &[Vec<u8>], sent: &mut usize) -> Result<(), ClientError> {
-    for message in messages {
-        let report = |offset| {
-            *sent += 1;
-            match offset {
-                Some(offset) => outln!("{offset}"),
-                None => errln!("the message was published, but its offset is unknown because the connection was lost"),
-            }
-        };
-        topic.publish_and_report(message, report).await?;
+    let messages: Vec<&[u8]> = messages.iter().map(Vec::as_slice).collect();
+    let report = |offsets: &[Option<i64>]| {
+        *sent += offsets.len();
+        show_offsets(offsets);
+    };
+    topic.publish_all(&messages, report).await
+}
+
+fn show_offsets(offsets: &[Option<i64>]) {
+    for offset in offsets.iter().flatten() {
+        outln!("{offset}");
     }
-    Ok(())
+    match offsets.iter().filter(|offset| offset.is_none()).count() {
+        0 => {}
+        1 => errln!("the message was published, but its offset is unknown because the connection was lost"),
+        count => {
+            errln!("{count} messages were published, but their offsets are unknown because the connection was lost")
+        }
+    }
 }
 
 /// Reads the topic from the start position on. A named subscriber holds its name meanwhile, and saves its offset.
@@ -261,79 +271,93 @@ async fn read(
 ) -> Result<u8, CommandError> {
     let mut count = 0;
     while options.count.is_none_or(|max| count < max) {
-        let deadline = job.deadline();
-        let message = match job.wait_for_reply(topic.read(*next, deadline)).await {
+        let batch_len = batch_len(options, count);
+        let fetched = fetch(topic, *next, batch_len, job.deadline(), subscription.as_mut());
+        let messages = match job.wait_for_reply(fetched).await {
             Err(CommandError { code: Some(code), .. }) if job.is_signalled() => return Ok(code),
             Err(error) => return Err(error),
             Ok(reply) => reply?,
         };
-        let Some(message) = message else { return Ok(0) };
+        let Some(first) = messages.first() else { return Ok(0) };
         // The oldest message may be deleted just after `--from first` has selected it.
         let asks_for_oldest = count == 0 && matches!(options.from, Some(StartPosition::First));
-        if message.offset > *next && !asks_for_oldest {
-            report_gap(*next..message.offset, subscription.as_ref())?;
+        if first.offset > *next && !asks_for_oldest {
+            report_gap(*next..first.offset, subscription.as_ref())?;
         }
 
-        let offset = message.offset;
-        if options.command.is_empty() {
-            show(&message, options.json);
-            if is_output_lost() || is_pipe_closed() {
-                // The offset is not advanced, so the message is delivered again.
-                return Ok(if is_output_lost() { PRINT_FAILED } else { 0 });
+        for message in messages {
+            let offset = message.offset;
+            if options.command.is_empty() {
+                show(&message, options.json);
+                if is_output_lost() || is_pipe_closed() {
+                    // The offset is not advanced, so the message is delivered again.
+                    return Ok(if is_output_lost() { PRINT_FAILED } else { 0 });
+                }
+            } else {
+                let outcome = run_command(job, &options.command, message, subscription.as_ref()).await;
+                if !matches!(outcome, Ok(0)) {
+                    return outcome;
+                }
             }
-        } else {
-            let outcome = run_command(job, &options.command, message, subscription.as_ref()).await;
-            if !matches!(outcome, Ok(0)) {
-                return outcome;
-            }
-        }
 
-        *next = offset + 1;
-        count += 1;
-        if let Some(subscription) = subscription {
-            confirm_if_due(job, topic, options, subscription, *next).await?;
-        }
-        if job.is_signalled() {
-            return Ok(0);
+            *next = offset + 1;
+            count += 1;
+            if job.is_signalled() {
+                return Ok(0);
+            }
         }
     }
     Ok(0)
 }
 
-/// Saves `next` as the subscriber's offset after a command has run, after a batch of printed messages, or before a wait
-/// for the next message.
-async fn confirm_if_due(
-    job: &mut Job<'_>,
+/// Returns the most messages to read at once, after `count` were processed. A named subscriber saves its offset between
+/// two reads, so this is also the most that it receives again after a crash.
+fn batch_len(options: &Subscribe, count: u64) -> usize {
+    let unsaved_max = match &options.name {
+        None => usize::MAX,
+        Some(_) if options.command.is_empty() => CONFIRM_BATCH_LEN,
+        Some(_) => 1,
+    };
+    let remaining = options.count.map_or(u64::MAX, |max| max - count);
+    usize::try_from(remaining).unwrap_or(usize::MAX).min(unsaved_max)
+}
+
+/// Waits for up to `count_max` messages from `next` on. A named subscriber saves `next` in the same round trip.
+async fn fetch(
     topic: &Topic,
-    options: &Subscribe,
-    subscription: &mut Subscription,
     next: i64,
-) -> Result<(), CommandError> {
-    let unsaved_count = next - subscription.next.unwrap_or_default();
-    let may_defer = options.command.is_empty() && unsaved_count < CONFIRM_BATCH_LEN;
-    if may_defer {
-        let reply = job.wait_for_reply(topic.has_reached(next)).await?;
-        let has_next_message = reply?;
-        if has_next_message {
-            return Ok(());
+    count_max: usize,
+    deadline: Option<Millis>,
+    subscription: Option<&mut Subscription>,
+) -> Result<Vec<Message>, CommandError> {
+    let saved = async {
+        match subscription {
+            Some(subscription) => save_offset(subscription, next).await,
+            None => Ok(()),
         }
-    }
-    confirm(job, subscription, next).await
+    };
+    let read = async { Ok(topic.read_many(next, count_max, deadline).await?) };
+    let ((), messages) = Box::pin(future::try_zip(saved, read)).await?;
+    Ok(messages)
+}
+
+/// Like [`save_offset`], but fails on a signal, or if no server responds in time.
+async fn confirm(job: &mut Job<'_>, subscription: &mut Subscription, next: i64) -> Result<(), CommandError> {
+    let consequence = "; the offset may not be saved, so the last messages may be delivered again";
+    let reply = job.wait_for_reply(save_offset(subscription, next)).await;
+    reply.map_err(|error| error.followed_by(consequence))?
 }
 
 /// Saves `next` as the subscriber's offset, unless it is saved already.
-async fn confirm(job: &mut Job<'_>, subscription: &mut Subscription, next: i64) -> Result<(), CommandError> {
+async fn save_offset(subscription: &mut Subscription, next: i64) -> Result<(), CommandError> {
     if subscription.next == Some(next) {
         return Ok(());
     }
-    match job.wait_for_reply(subscription.confirm(next)).await {
-        Ok(Err(ClientError::SessionExpired)) => {
+    match subscription.confirm(next).await {
+        Err(ClientError::SessionExpired) => {
             Err("the subscription was lost: another subscriber may be using this name now".into())
         }
-        Ok(confirmed) => Ok(confirmed?),
-        Err(error) => {
-            Err(error.followed_by("; the offset may not be saved, so the last messages may be delivered again"))
-        }
+        confirmed => Ok(confirmed?),
     }
 }
 

@@ -1,0 +1,93 @@
+//! Deletes the messages that are outside a topic's retention policy.
+//!
+//! Invariant: the oldest messages are deleted first. Other publishers may do the same concurrently.
+
+use client::internal::delete;
+use client::{Client, ClientError};
+use futures_lite::future;
+use proto::record::{DeleteRequest, Request};
+
+use super::offsets::{Offsets, message_path};
+use super::retention::{self, Retention, RetentionChange};
+use crate::reads::NO_WATCH;
+use crate::search;
+
+/// The maximum number of old messages deleted in one transaction.
+const BATCH_LEN_MAX: usize = 200;
+/// The version that matches any other, on the wire.
+const ANY_VERSION: i32 = -1;
+
+/// The new message as of which the policy is applied.
+#[derive(Clone, Copy)]
+pub(super) struct Trigger {
+    /// Its offset, unless the reply was lost.
+    pub offset: Option<i64>,
+    /// The number of messages that follow it in its transaction. They are not counted, so that it makes no difference
+    /// how messages are grouped.
+    pub later_count: i64,
+}
+
+/// Applies the policy of `topic` to its messages, which are the children of `parent`.
+pub(super) async fn prune(client: &Client, topic: &str, parent: &str, trigger: Trigger) -> Result<(), ClientError> {
+    let (offsets, retention) = Box::pin(read_state(client, topic, parent)).await?;
+
+    // Ages are measured on the leader's clock, from the message that was just published.
+    let mut oldest_ms = None;
+    if let Some((offset, age_ms)) = trigger.offset.zip(retention.age_ms) {
+        let stat = client.exists(&message_path(parent, offset), NO_WATCH).await?;
+        oldest_ms = stat.map(|stat| stat.ctime.saturating_sub(age_ms));
+    }
+
+    // The oldest `excess` messages are deleted whatever their age.
+    let excess = offsets.count() - trigger.later_count - i64::from(retention.count);
+    let mut excess = usize::try_from(excess).unwrap_or(0);
+    let mut ascending = offsets.ascending();
+    loop {
+        let batch = ascending.by_ref().take(BATCH_LEN_MAX);
+        let paths: Vec<String> = batch.map(|offset| message_path(parent, offset)).collect();
+        let mut old_count = excess.min(paths.len());
+        excess -= old_count;
+        if let Some(oldest_ms) = oldest_ms {
+            let others = &paths[old_count..];
+            let first_retained = search::position(client, others, |stat| stat.ctime >= oldest_ms).await?;
+            old_count += first_retained.unwrap_or(others.len());
+        }
+
+        delete_messages(client, &paths[..old_count]).await?;
+        if old_count < BATCH_LEN_MAX {
+            return Ok(());
+        }
+    }
+}
+
+/// Reads the offsets and the policy, which another publisher may have changed.
+async fn read_state(client: &Client, topic: &str, parent: &str) -> Result<(Offsets, Retention), ClientError> {
+    let offsets = Offsets::read(client, topic, parent);
+    let (offsets, stored) = future::try_zip(offsets, retention::read(client, topic)).await?;
+    let retention = match stored {
+        Some(retention) => retention,
+        None => RetentionChange::default().store(client, topic, offsets.count()).await?,
+    };
+    Ok((offsets, retention))
+}
+
+async fn delete_messages(client: &Client, paths: &[String]) -> Result<(), ClientError> {
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let ops = paths.iter().map(|path| delete(path.as_str())).collect();
+    if client.multi(ops).await.is_ok() {
+        return Ok(());
+    }
+
+    // Another client already deleted one of them, so each gets a request of its own. Those are safe to repeat.
+    let requests = paths.iter().map(|path| DeleteRequest {
+        path: Some(path.into()),
+        version: ANY_VERSION,
+    });
+    let requests: Vec<_> = requests.map(Request::Delete).collect();
+    for outcome in client.read_all(&requests, paths).await {
+        outcome?;
+    }
+    Ok(())
+}
