@@ -17,6 +17,8 @@ use client::internal::InjectedClientBug;
 
 /// The root path of the recipes' znodes.
 pub const ROOT: &str = "/r";
+/// The difference between the ids of two messages that are published together. The first one's id is below this.
+const MESSAGE_ID_STEP: i64 = 1 << 52;
 
 /// The recipe that the clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -127,7 +129,7 @@ pub enum RecipeEvent {
         /// The item.
         item_id: i64,
     },
-    /// The client read a message from the topic.
+    /// The client read a message from the topic, or published one and got its offset.
     Reads {
         /// The message's offset.
         offset: i64,

@@ -7,13 +7,14 @@
 //! - Counter: each value results from one increment. The final value includes all confirmed increments, and at most all
 //!   attempted ones.
 //! - Queue: one client works on an item at a time, and each item is completed once. No pushed item is lost.
-//! - Topic: all readers see the same message at the same offset, and no message appears twice.
+//! - Topic: all readers see the same message at the same offset, and no message appears twice. Messages that are
+//!   published together keep their order.
 //! - Barrier: no client passes before all have waited together. One of them may have timed out by the time that it
 //!   passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ClientBug, Recipe, RecipeEvent, RecipeSetup, cache};
+use super::{ClientBug, MESSAGE_ID_STEP, Recipe, RecipeEvent, RecipeSetup, cache};
 use crate::ensemble::{Process, Report};
 use crate::faults::Crash;
 use crate::network::NodeId;
@@ -291,12 +292,17 @@ impl RecipeChecker {
         Ok(())
     }
 
-    /// Checks that no message appears twice. Completeness is not checked, because a message may have been published
-    /// after the last read.
+    /// Checks that no message appears twice or out of order. Completeness is not checked, because a message may have
+    /// been published after the last read.
     fn check_topic(&self) -> Result<(), String> {
-        let messages: BTreeSet<i64> = self.messages_by_offset.values().copied().collect();
-        if messages.len() < self.messages_by_offset.len() {
-            return Err("topic: a message appears twice".to_owned());
+        let mut earlier = BTreeSet::new();
+        for &id in self.messages_by_offset.values() {
+            if !earlier.insert(id) {
+                return Err("topic: a message appears twice".to_owned());
+            }
+            if earlier.contains(&(id + MESSAGE_ID_STEP)) {
+                return Err(format!("topic: message {id:#x} appears after its successor"));
+            }
         }
         Ok(())
     }

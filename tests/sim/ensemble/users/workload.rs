@@ -19,7 +19,7 @@ use recipe::view::{Depth, View, ZnodeChange};
 use recipe::{Cache, Election};
 use support::wire::code::SYSTEM_ERROR;
 
-use super::{ClientBug, ROOT, Recipe, RecipeEvent, RecipeSetup, cache};
+use super::{ClientBug, MESSAGE_ID_STEP, ROOT, Recipe, RecipeEvent, RecipeSetup, cache};
 use crate::network::NodeId;
 
 const NO_WATCH: bool = false;
@@ -28,6 +28,9 @@ const ROUNDS_TO_FINISH: usize = 3;
 
 /// The number of low bits of an id that hold the client's node, so that no two clients use the same id.
 const NODE_BITS: u32 = 8;
+
+/// The most messages that a publisher sends together.
+const MESSAGES_MAX: u64 = 6;
 
 /// The result of a put that is not an increment.
 const NO_RESULT: i64 = 0;
@@ -148,15 +151,29 @@ async fn push_item(id: i64, owner: &str, client: &Client, sink: &EventSink) -> O
     Ok(())
 }
 
-/// Publishes a message whose data is `id`.
-async fn publish(id: i64, client: &Client, sink: &EventSink) -> Outcome {
-    sink.record(RecipeEvent::PutStarted { id });
-    let data = id.to_string();
-    Topic::new(client, ROOT, Retention::default())
-        .publish(data.as_bytes())
-        .await?;
-    sink.record(RecipeEvent::PutDone { id, result: NO_RESULT });
-    Ok(())
+/// Publishes a few messages, whose data are ids from `first_id` on. A reported offset is checked like one that was read.
+async fn publish(first_id: i64, client: &Client, sink: &EventSink) -> Outcome {
+    let count = 1 + client.random() % MESSAGES_MAX;
+    let ids: Vec<i64> = (0..count.cast_signed())
+        .map(|index| first_id + index * MESSAGE_ID_STEP)
+        .collect();
+    for &id in &ids {
+        sink.record(RecipeEvent::PutStarted { id });
+    }
+
+    let texts: Vec<String> = ids.iter().map(i64::to_string).collect();
+    let messages: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
+    let mut unreported = ids.into_iter();
+    let report = |offsets: &[Option<i64>]| {
+        for (offset, id) in offsets.iter().zip(&mut unreported) {
+            sink.record(RecipeEvent::PutDone { id, result: NO_RESULT });
+            if let Some(offset) = *offset {
+                sink.record(RecipeEvent::Reads { offset, id });
+            }
+        }
+    };
+    let mut topic = Topic::new(client, ROOT, Retention::default());
+    topic.publish_all(&messages, report).await
 }
 
 /// Waits at the barrier, and leaves it again shortly after all clients have arrived.
@@ -248,14 +265,19 @@ async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> O
 async fn read_topic(client: &Client, sink: &EventSink) -> Outcome {
     let topic = Topic::new(client, ROOT, Retention::default());
     let mut offset = 0;
-    while let Some(message) = topic.read(offset, Some(client.now().plus(READ_TIMEOUT_MS))).await? {
-        sink.record(RecipeEvent::Reads {
-            offset: message.offset,
-            id: parse_id(&message.data),
-        });
-        offset = message.offset + 1;
+    loop {
+        let deadline = client.now().plus(READ_TIMEOUT_MS);
+        let messages = topic.read_many(offset, usize::MAX, Some(deadline)).await?;
+        if messages.is_empty() {
+            return Ok(());
+        }
+        for message in messages {
+            assert_eq!(message.offset, offset, "no message is deleted, so none may be skipped");
+            let id = parse_id(&message.data);
+            sink.record(RecipeEvent::Reads { offset, id });
+            offset += 1;
+        }
     }
-    Ok(())
 }
 
 /// Keeps one cache until the faults have ended. After each write, waits until the cache has that write.
