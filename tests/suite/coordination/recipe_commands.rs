@@ -1,10 +1,12 @@
 //! The commands for queues, topics, counters, groups and services, as scripts use them: with slow or endless input,
 //! with copied or foreign data, and on a terminal.
 
+mod batches;
 mod faults;
 mod input;
 mod output;
 mod queues;
+mod round_trips;
 mod services;
 mod topics;
 
