@@ -456,6 +456,10 @@ impl Checks {
             self.roles.on_confirmation(now, member);
         }
         self.quorums.on_promise(member, promise);
+        // With `forceSync=no`, that acknowledgement needs no sync, like any other.
+        if self.rules.commits_unsynced && !promise.is_new {
+            return Ok(());
+        }
         self.promises.on_promise(member, promise, &self.history)
     }
 

@@ -133,7 +133,8 @@ fn writes_that_outrun_all_disks_wait_without_an_election() {
             session.call(opcode::SET_DATA, &set).expect("the leader stays");
         }
         assert!(ensemble.now() - started_at > 500 * MILLI, "no write has waited");
-        assert_eq!(ensemble.status(), before);
+        // A follower whose sync outlasts `syncLimit` is dropped, and rejoins.
+        assert_eq!(ensemble.status()[leader], before[leader]);
     });
 }
 
