@@ -1,15 +1,19 @@
 //! Deletes a subtree, children first, in batches.
 //!
 //! A pass walks and deletes the subtree depth-first. If other clients add znodes meanwhile, another pass follows.
+//!
+//! The batches are pipelined. A batch that follows a failed one cannot delete an ancestor of the znodes that remain,
+//! because a server deletes only znodes without children.
 
-use proto::record::{DeleteRequest, Request};
+use proto::record::{DeleteRequest, MultiRequest, Request};
 use tree::code::Code;
 
 use crate::error::{ClientError, REQUEST_TOO_LARGE};
 use crate::handle::Client;
 use crate::path::{is_reserved, join, validate};
+use crate::pipeline::{Pipeline, WriteFailure};
 use crate::walk::{Walk, WalkDetail, WalkStep};
-use crate::znodes::{ANY_VERSION, MultiError, delete};
+use crate::znodes::{ANY_VERSION, delete};
 
 /// The default number of znodes in one transaction.
 const BATCH_LEN: usize = 100;
@@ -53,11 +57,12 @@ impl Client {
                 client: self,
                 root: path,
                 walk: Walk::new(self, path, WalkDetail::Names),
+                batches: Pipeline::new(self),
                 is_complete: true,
             };
 
-            while let Some(batch) = pass.next_batch(batch_len.max(1)).await? {
-                count += pass.delete_batch(&batch).await?;
+            while let Some(deleted) = Box::pin(pass.advance(batch_len.max(1))).await? {
+                count += deleted;
                 progress(count);
             }
             if pass.is_complete {
@@ -73,12 +78,29 @@ struct Pass<'c> {
     client: &'c Client,
     root: &'c str,
     walk: Walk,
+    /// The transactions in flight, each with its paths.
+    batches: Pipeline<Vec<String>>,
     /// Whether this pass can delete the whole subtree. It becomes false when a delete fails with `NotEmpty`, because
     /// the znode has a child that the pass has not seen.
     is_complete: bool,
 }
 
 impl Pass<'_> {
+    /// Fills the window, and waits for its oldest batch. Returns how many znodes were deleted, or `None` at the end.
+    async fn advance(&mut self, batch_len: usize) -> Result<Option<u64>, ClientError> {
+        while self.batches.has_room()
+            && let Some(batch) = self.next_batch(batch_len).await?
+        {
+            let ops = batch.iter().map(delete).collect();
+            self.batches.send(&Request::Multi(MultiRequest { ops }), batch).await?;
+        }
+        match self.batches.next().await {
+            None => Ok(None),
+            Some((batch, Ok(_))) => Ok(Some(batch.len() as u64)),
+            Some((batch, Err(failure))) => self.recover(batch, failure).await.map(Some),
+        }
+    }
+
     /// Returns the next paths, children before their parents and siblings sorted by name.
     async fn next_batch(&mut self, len_max: usize) -> Result<Option<Vec<String>>, ClientError> {
         let mut batch = Vec::new();
@@ -100,17 +122,30 @@ impl Pass<'_> {
         Ok(if batch.is_empty() { None } else { Some(batch) })
     }
 
-    /// Deletes the znodes in one transaction if possible, and returns how many were deleted.
-    async fn delete_batch(&mut self, batch: &[String]) -> Result<u64, ClientError> {
-        let recoverable = [Code::NoNode.to_i32(), Code::NotEmpty.to_i32(), REQUEST_TOO_LARGE];
-        match self.client.multi(batch.iter().map(delete).collect()).await {
-            Ok(_) => Ok(batch.len() as u64),
-            Err(MultiError::Refused { op, code }) if !recoverable.contains(&code) => {
-                let path = batch.get(op).map_or("", String::as_str);
-                Err(ClientError::refused(code, path))
+    /// Waits for the batches after one that has failed, and repeats the failed ones without a transaction. Returns how
+    /// many znodes were deleted.
+    async fn recover(&mut self, batch: Vec<String>, failure: WriteFailure) -> Result<u64, ClientError> {
+        let mut count = 0;
+        let mut failed = vec![(batch, failure)];
+        while let Some((batch, outcome)) = self.batches.next().await {
+            match outcome {
+                Ok(_) => count += batch.len() as u64,
+                Err(failure) => failed.push((batch, failure)),
             }
-            Err(_) => self.delete_each(batch).await,
         }
+        self.batches.resume();
+
+        let recoverable = [Code::NoNode.to_i32(), Code::NotEmpty.to_i32(), REQUEST_TOO_LARGE];
+        let mut remaining = Vec::new();
+        for (batch, failure) in failed {
+            if let WriteFailure::Refused { op, code } = failure
+                && !recoverable.contains(&code)
+            {
+                return Err(ClientError::refused(code, batch.get(op).map_or("", String::as_str)));
+            }
+            remaining.extend(batch);
+        }
+        Ok(count + self.delete_each(&remaining).await?)
     }
 
     /// Deletes the znodes separately, so that a concurrent change affects only one of them.

@@ -2,6 +2,7 @@
 //! each page visits all of them.
 
 use std::collections::BinaryHeap;
+use std::mem;
 
 use probe::Probe;
 use proto::record::ChildPage;
@@ -15,6 +16,8 @@ pub(crate) struct PageSelection {
     after: Box<str>,
     bytes_max: usize,
     names: BinaryHeap<Box<str>>,
+    /// The selected names that have not been taken, once all children have been offered.
+    selected: Vec<Box<str>>,
     bytes: usize,
     /// The lowest name that did not fit, and is left for a later page. All higher names are left too, so that the page
     /// has no gap. `None` while every name has fitted.
@@ -30,6 +33,7 @@ impl PageSelection {
             after: (*page.after).into(),
             bytes_max,
             names: BinaryHeap::new(),
+            selected: Vec::new(),
             bytes: 0,
             ceiling: None,
         }
@@ -44,15 +48,18 @@ impl PageSelection {
         self.bytes += NAME_OVERHEAD_BYTES + name.len();
         self.names.push(name.into());
         while self.bytes > self.bytes_max && self.names.len() > 1 {
-            self.ceiling = self.pop();
+            let highest = self.names.pop();
+            self.ceiling = self.release(highest);
         }
     }
 
-    /// Removes the highest selected name.
+    /// Removes any selected name, after the last offer. Taking them in order would cost more than selecting them.
     pub(crate) fn pop(&mut self) -> Option<Box<str>> {
-        let name = self.names.pop()?;
-        self.bytes -= NAME_OVERHEAD_BYTES + name.len();
-        Some(name)
+        if self.selected.is_empty() {
+            self.selected = mem::take(&mut self.names).into_vec();
+        }
+        let name = self.selected.pop();
+        self.release(name)
     }
 
     /// Whether a name was left for a later page.
@@ -63,6 +70,12 @@ impl PageSelection {
     /// Returns the memory of the selection, in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
         self.after.len() + self.bytes
+    }
+
+    /// Stops counting the memory of a name that has been removed, and returns the name.
+    fn release(&mut self, name: Option<Box<str>>) -> Option<Box<str>> {
+        self.bytes -= NAME_OVERHEAD_BYTES + name.as_ref()?.len();
+        name
     }
 }
 
@@ -83,11 +96,12 @@ mod tests {
             }
             assert!(selection.bytes <= BYTES_MAX);
 
-            let mut descending = Vec::new();
+            let mut page = Vec::new();
             while let Some(name) = selection.pop() {
-                descending.push(String::from(name));
+                page.push(String::from(name));
             }
-            found.extend(descending.into_iter().rev());
+            page.sort_unstable();
+            found.extend(page);
             if !selection.has_more() {
                 return found;
             }
