@@ -10,6 +10,7 @@ mod kinds;
 mod protected;
 mod scripts;
 mod terminal;
+mod walks;
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
