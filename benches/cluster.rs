@@ -2,7 +2,7 @@
 //!
 //! In each round of each experiment, the programs run one after another. The result is a table of medians and,
 //! optionally, an HTML page. `pace`, `delay`, `volume`, `uneven`, `applications` and `failover` run their
-//! own rounds.
+//! own rounds, and `ratios` has only one.
 //! Example: `benches/compare saturate pace --rounds 5`.
 //!
 //! Without `--bench` (as under `cargo test`), every experiment but `months` runs once, at a small size and without
@@ -29,7 +29,7 @@ use tuning::probe;
 
 use benches::experiments::pace::results::{COLUMNS, Column};
 use benches::experiments::volume::options::VolumeOptions;
-use benches::experiments::{Experiment, applications, delay, months, pace, volume};
+use benches::experiments::{Experiment, applications, delay, months, pace, ratios, volume};
 use benches::layout::Layout;
 use benches::report::Report;
 use benches::server::Program;
@@ -187,6 +187,9 @@ impl Profile {
 }
 
 fn main() -> ExitCode {
+    if env::var_os(ratios::PRODUCT_VARIABLE).is_some() {
+        return ringkeeper::run();
+    }
     // The experiments run this binary again as a server or a helper. The first argument selects that role.
     let mut arguments = env::args().skip(1);
     let command = arguments.next();
@@ -256,6 +259,10 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
                 println!("\n{heading}\n\n{results}");
                 failures.extend(results.failures());
                 write_chart(arguments, months::CHART_FILE, &results.chart())?;
+                continue;
+            }
+            if experiment == Experiment::Ratios {
+                println!("\n{heading}\n\n{}", ratios::run(&programs, &setup)?);
                 continue;
             }
 

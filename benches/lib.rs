@@ -81,7 +81,7 @@ pub struct Setup {
     pub million: u32,
     /// The number of idle sessions, and of watchers on one znode.
     pub idle: usize,
-    /// The size of the loads of `applications`.
+    /// The size of the loads of `applications`, and of the inputs of `ratios`.
     pub scale: Scale,
     /// The delays between members, in each direction.
     pub delays: Vec<Duration>,

@@ -16,6 +16,7 @@ pub mod million;
 pub mod months;
 pub mod pace;
 pub mod proxy;
+pub mod ratios;
 pub mod rejoin;
 pub mod saturate;
 pub mod snapshot;
@@ -51,6 +52,7 @@ pub enum Experiment {
     Snapshot,
     Rejoin,
     Growth,
+    Ratios,
     Tls,
     Proxy,
     Clickhouse,
@@ -66,6 +68,7 @@ impl Experiment {
             Self::Saturate | Self::Busy | Self::Unpipelined | Self::Pace | Self::Million => true,
             Self::Volume | Self::Uneven => true,
             Self::Instructions | Self::Idle | Self::Snapshot | Self::Growth | Self::Tls | Self::Proxy => members == 1,
+            Self::Ratios => members == 1,
             Self::Delay | Self::Applications | Self::Failover | Self::Faults | Self::Rejoin | Self::Clickhouse => {
                 members > 1
             }
@@ -83,7 +86,9 @@ impl Experiment {
         match program {
             _ if self == Self::Instructions => program.binary().is_some(),
             _ if self == Self::Applications => program.binary().is_some() || program.is_jvm(),
-            _ if self == Self::Faults => program.binary().is_some() || *program == Program::ZooKeeper395,
+            _ if matches!(self, Self::Faults | Self::Ratios) => {
+                program.binary().is_some() || *program == Program::ZooKeeper395
+            }
             Program::Etcd => matches!(self, Self::Saturate | Self::Delay | Self::Volume | Self::Uneven),
             Program::Floor => matches!(self, Self::Saturate | Self::Unpipelined),
             Program::Echo => matches!(self, Self::Saturate | Self::Unpipelined | Self::Pace),
@@ -103,7 +108,13 @@ impl Experiment {
         match self {
             Self::Saturate => saturate::run(trial),
             Self::Busy => busy::run(trial),
-            Self::Pace | Self::Delay | Self::Volume | Self::Uneven | Self::Applications | Self::Months => {
+            Self::Pace
+            | Self::Delay
+            | Self::Volume
+            | Self::Uneven
+            | Self::Applications
+            | Self::Ratios
+            | Self::Months => {
                 unreachable!("{self:?} measures all programs together")
             }
             Self::Unpipelined => unpipelined::run(trial),
