@@ -9,7 +9,7 @@
 //!
 //! Watches are not supported, since they would never fire. A session ends with its connection.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
@@ -120,7 +120,7 @@ fn accept_clients(listener: &TcpListener, tree: &Arc<Tree>, secret: &Arc<str>) {
                 is_authenticated: false,
             };
             // Errors are ignored: it is normal for a client to disconnect.
-            _ = connection.serve(stream);
+            _ = connection.serve(&stream);
         });
     }
 }
@@ -134,7 +134,7 @@ struct Connection<'t> {
 }
 
 /// Reads one frame, and returns it without its length prefix.
-fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+fn receive(stream: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut prefix = [0; HEADER_LEN];
     stream.read_exact(&mut prefix)?;
     let len = u32::from_be_bytes(prefix) as usize;
@@ -146,8 +146,14 @@ fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
+/// Returns whether `bytes` start with a complete frame.
+fn has_frame(bytes: &[u8]) -> bool {
+    let frame = bytes.split_first_chunk::<HEADER_LEN>();
+    frame.is_some_and(|(prefix, rest)| rest.len() >= u32::from_be_bytes(*prefix) as usize)
+}
+
 /// Writes what `encode` produces as one frame.
-fn send(stream: &mut TcpStream, encode: impl FnOnce(&mut Writer<'_>)) -> io::Result<()> {
+fn send(stream: &mut impl Write, encode: impl FnOnce(&mut Writer<'_>)) -> io::Result<()> {
     let mut frame = vec![0; HEADER_LEN];
     encode(&mut Writer::new(&mut frame));
     let len = u32::try_from(frame.len() - HEADER_LEN).map_err(|_| io::ErrorKind::InvalidData)?;
@@ -156,8 +162,8 @@ fn send(stream: &mut TcpStream, encode: impl FnOnce(&mut Writer<'_>)) -> io::Res
 }
 
 /// Reads the client's handshake, and grants it a session.
-fn handshake(stream: &mut TcpStream) -> io::Result<()> {
-    let frame = receive(stream)?;
+fn handshake(mut stream: &TcpStream) -> io::Result<()> {
+    let frame = receive(&mut stream)?;
     let request: ConnectRequest<'_> = decode(&frame).map_err(|_| io::ErrorKind::InvalidData)?;
     // No state belongs to a session, so all clients can have the same one. Our client sends its extensions only to a
     // server that derives the password from the id.
@@ -169,16 +175,22 @@ fn handshake(stream: &mut TcpStream) -> io::Result<()> {
         password: Some(&tree::password::computed(session)),
         read_only: request.read_only.map(|_| false),
     };
-    send(stream, |writer| response.encode(writer))
+    send(&mut stream, |writer| response.encode(writer))
 }
 
 impl Connection<'_> {
     /// Answers requests until the client closes its session or fails to authenticate.
-    fn serve(&mut self, mut stream: TcpStream) -> io::Result<()> {
+    fn serve(&mut self, stream: &TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        handshake(&mut stream)?;
+        handshake(stream)?;
+        let mut requests = BufReader::new(stream);
+        let mut replies = BufWriter::new(stream);
         loop {
-            let frame = receive(&mut stream)?;
+            // Requests that arrived together are answered together.
+            if !has_frame(requests.buffer()) {
+                replies.flush()?;
+            }
+            let frame = receive(&mut requests)?;
             let header: RequestHeader = decode(&frame).map_err(|_| io::ErrorKind::InvalidData)?;
             let op = OpCode::from_wire(header.op);
             let request_body = &frame[REQUEST_HEADER_LEN..];
@@ -197,14 +209,14 @@ impl Connection<'_> {
                 zxid: self.tree.last_zxid().to_wire(),
                 err: result.err().map_or(0, Code::to_i32),
             };
-            send(&mut stream, |writer| {
+            send(&mut replies, |writer| {
                 reply.encode(writer);
                 if result.is_ok() {
                     writer.raw(&body);
                 }
             })?;
             if op == Some(OpCode::CloseSession) || result == Err(Code::AuthFailed) {
-                return Ok(());
+                return replies.flush();
             }
         }
     }
