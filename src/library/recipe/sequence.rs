@@ -3,9 +3,12 @@
 //! The counter is the number of children ever created. A copy that was made znode by znode therefore has a counter
 //! that is behind the numbers of its children, and its next names would be out of order or already in use.
 
-use client::internal::{Attempts, MultiError, delete};
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use client::internal::{Attempts, Pipeline, WriteFailure, delete};
 use client::{Client, ClientError, CreateMode};
-use proto::record::Stat;
+use proto::record::{MultiRequest, Request, Stat};
 use tree::code::Code;
 
 use crate::ephemerals::{DIGITS, sequence_number};
@@ -52,42 +55,155 @@ pub(crate) async fn catch_up(client: &Client, parent: &str) -> Result<(), Client
 /// # Errors
 /// If `parent` does not exist, the server rejects a request, or every attempt loses its connection.
 pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool, ClientError> {
-    let prefix = format!("{}/skipped-", parent.trim_end_matches('/'));
-    let steps_max = BATCH_BYTES.div_ceil(STEP_BYTES + 2 * prefix.len());
-    // The counter and the error code of the last rejected transaction.
-    let mut refused = None;
+    let mut results = advance_all(client, vec![(parent.to_owned(), wanted)]).await?;
+    results.pop().expect("each parent has a result")
+}
+
+/// Like [`advance`], for several parents at once. Returns the result for each.
+///
+/// # Errors
+/// If no server responds, or every attempt loses its connection.
+#[doc(hidden)]
+pub async fn advance_all(
+    client: &Client,
+    parents: Vec<(String, i64)>,
+) -> Result<Vec<Result<bool, ClientError>>, ClientError> {
+    let mut counters: Vec<Counter> = parents.into_iter().map(Counter::new).collect();
     let mut attempts = Attempts::default();
     loop {
-        client.sync(parent).await?;
-        let Some(stat) = client.exists(parent, NO_WATCH).await? else {
-            return Err(ClientError::refused(Code::NoNode.to_i32(), parent));
-        };
-        let next = next_number(&stat);
-        if next >= wanted {
-            return Ok(true);
+        let gaps = read_gaps(client, &mut counters).await?;
+        if gaps.is_empty() {
+            return Ok(counters.into_iter().filter_map(|counter| counter.result).collect());
         }
-        if wanted - next > GAP_MAX {
-            return Ok(false);
-        }
-        // A rejection is expected if another client has advanced the counter first. If the counter is still where it
-        // was, the rejection had another cause, and a retry would fail again.
-        if let Some((refused_at, code)) = refused
-            && refused_at == next
-        {
-            return Err(ClientError::refused(code, parent));
-        }
-
-        let step = |number| {
-            let create = client.create_op(prefix.as_str(), &[], CreateMode::PersistentSequential);
-            [create, delete(format!("{prefix}{number:0DIGITS$}"))]
-        };
-        let steps = (next..wanted).take(steps_max).flat_map(step).collect();
         attempts.check_limit()?;
-        match client.multi(steps).await {
-            Ok(_) => attempts = Attempts::default(),
-            Err(MultiError::Refused { code, .. }) => refused = Some((next, code)),
-            Err(MultiError::ConnectionLoss) => attempts.count_and_wait(client).await?,
-            Err(MultiError::SessionLost) => {}
+        skip_gaps(client, &mut counters, gaps, &mut attempts).await?;
+    }
+}
+
+/// Takes as many numbers from the start of `numbers` as one transaction can skip, and returns that transaction. It fails
+/// unless the counter of `parent` is at the first of them.
+#[doc(hidden)]
+pub fn skip_request(client: &Client, parent: &str, numbers: &mut Range<i64>) -> Request<'static> {
+    let prefix = format!("{}/skipped-", parent.trim_end_matches('/'));
+    let steps_max = BATCH_BYTES.div_ceil(STEP_BYTES + 2 * prefix.len());
+    let step = |number| {
+        let create = client.create_op(prefix.as_str(), &[], CreateMode::PersistentSequential);
+        [create, delete(format!("{prefix}{number:0DIGITS$}"))]
+    };
+    let ops = numbers.take(steps_max).flat_map(step).collect();
+    Request::Multi(MultiRequest { ops })
+}
+
+/// A counter that is being advanced.
+struct Counter {
+    parent: String,
+    wanted: i64,
+    /// The first number and the error code of the first transaction that was rejected since the counter was read.
+    refused: Option<(i64, i32)>,
+    /// `None` while the counter may be behind.
+    result: Option<Result<bool, ClientError>>,
+}
+
+/// The index of a counter, and numbers that it must skip.
+type Gap = (usize, Range<i64>);
+
+impl Counter {
+    fn new((parent, wanted): (String, i64)) -> Counter {
+        Counter {
+            parent,
+            wanted,
+            refused: None,
+            result: None,
         }
     }
+
+    /// Returns the result for a counter that is at `next`, or `None` if it must be advanced.
+    fn conclude(&mut self, next: i64) -> Option<Result<bool, ClientError>> {
+        match self.refused.take() {
+            _ if next >= self.wanted => Some(Ok(true)),
+            _ if self.wanted - next > GAP_MAX => Some(Ok(false)),
+            // A rejection is expected if another client has advanced the counter first. If the counter is still where
+            // it was, the rejection had another cause, and a retry would fail again.
+            Some((refused_at, code)) if refused_at == next => Some(Err(ClientError::refused(code, &self.parent))),
+            _ => None,
+        }
+    }
+}
+
+/// Reads the counters that have no result yet, and returns the gaps of those that must be advanced.
+async fn read_gaps(client: &Client, counters: &mut [Counter]) -> Result<VecDeque<Gap>, ClientError> {
+    let mut indexes = Vec::new();
+    let mut parents = Vec::new();
+    for (index, counter) in counters.iter().enumerate() {
+        if counter.result.is_none() {
+            indexes.push(index);
+            parents.push(counter.parent.clone());
+        }
+    }
+    if let Some(first) = parents.first() {
+        client.sync(first).await?;
+    }
+    let stats = client.stats_and_kinds(&parents).await;
+
+    let mut gaps = VecDeque::new();
+    for (index, found) in indexes.into_iter().zip(stats) {
+        let counter = &mut counters[index];
+        match found {
+            Ok(Some(found)) => {
+                let next = next_number(&found.stat);
+                counter.result = counter.conclude(next);
+                if counter.result.is_none() {
+                    gaps.push_back((index, next..counter.wanted));
+                }
+            }
+            Ok(None) => counter.result = Some(Err(ClientError::refused(Code::NoNode.to_i32(), &counter.parent))),
+            Err(error) => counter.result = Some(Err(error)),
+        }
+    }
+    Ok(gaps)
+}
+
+/// Skips the numbers of `gaps`, until a transaction fails.
+async fn skip_gaps(
+    client: &Client,
+    counters: &mut [Counter],
+    mut gaps: VecDeque<Gap>,
+    attempts: &mut Attempts,
+) -> Result<(), ClientError> {
+    let mut pipeline: Pipeline<Gap> = Pipeline::new(client);
+    let mut is_connection_lost = false;
+    loop {
+        while pipeline.has_room()
+            && let Some((index, mut numbers)) = gaps.pop_front()
+        {
+            let first = numbers.start;
+            let request = skip_request(client, &counters[index].parent, &mut numbers);
+            pipeline.send(&request, (index, first..numbers.start)).await?;
+            if !numbers.is_empty() {
+                gaps.push_front((index, numbers));
+            }
+        }
+
+        let Some(((index, numbers), outcome)) = pipeline.next().await else {
+            break;
+        };
+        let counter = &mut counters[index];
+        match outcome {
+            Ok(_) => {
+                *attempts = Attempts::default();
+                if numbers.end == counter.wanted {
+                    counter.result = Some(Ok(true));
+                }
+            }
+            Err(WriteFailure::Refused { code, .. }) => {
+                counter.refused.get_or_insert((numbers.start, code));
+            }
+            Err(WriteFailure::Unknown | WriteFailure::NotSent) => is_connection_lost = true,
+        }
+    }
+
+    if is_connection_lost {
+        attempts.count_and_wait(client).await?;
+    }
+    Ok(())
 }

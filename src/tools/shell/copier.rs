@@ -7,22 +7,25 @@ use client::path::parent;
 use client::{Client, CreateMode};
 use indicatif::ProgressBar;
 use output::errln;
+use recipe::sequence::GAP_MAX;
 use tree::acl::perms;
 
 use crate::failure::CliError;
-use crate::records::{CopiedZnode, WriteCounts, ZnodeKind, ZnodeRecord, write};
-use crate::sequence::advance;
+use crate::records::{CopiedZnode, RecordWriter, UnwrittenZnode, WriteCounts, ZnodeKind};
+use crate::sequence::advance_all;
 use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
 
-/// Number of znodes that are written in one batch.
-const BATCH_LEN: usize = 100;
+/// The most znodes that are written in one batch. They fill the window of a pipeline.
+pub(super) const BATCH_LEN: usize = 200;
+/// The total length of data at which a batch is written.
+const BATCH_BYTES: usize = 4 << 20;
 
 /// Creates a progress counter, which is visible only on a terminal.
 pub(super) fn progress(label: &'static str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_message(label);
-    bar.set_style(indicatif::ProgressStyle::with_template("{msg} {pos}").expect("the template is valid"));
+    bar.set_style(indicatif::ProgressStyle::with_template("{prefix}{msg} {pos}").expect("the template is valid"));
     bar
 }
 
@@ -37,14 +40,6 @@ pub(super) async fn create_ancestors(client: &Client, path: &str) -> Result<(), 
     }
 }
 
-/// The sequence numbers that a parent has used in the source, but that its copied children do not account for. The
-/// copy's counter must be advanced by `len` to skip them.
-struct SequenceGap {
-    /// The parent's relative path.
-    path: String,
-    len: i64,
-}
-
 /// One copy in progress.
 pub(super) struct Copier<'p> {
     cli: &'p Cli,
@@ -52,30 +47,29 @@ pub(super) struct Copier<'p> {
     /// Whether records overwrite nodes that differ.
     pub force: bool,
     /// The znodes that are not written yet.
-    batch: Vec<ZnodeRecord>,
+    batch: Vec<UnwrittenZnode>,
+    /// The total length of the data in `batch`.
+    batch_bytes: usize,
     /// The relative path and the next sequence number of each parent that has one.
     counters: Vec<(String, u32)>,
-    /// The gap of the previously added znode, if it has one. The numbers are skipped if the next znode is its child.
-    gap: Option<SequenceGap>,
     acls: &'p mut StagedAcls,
-    written: WriteCounts,
+    writer: RecordWriter,
     bar: ProgressBar,
 }
 
 impl<'p> Copier<'p> {
     /// Prepares a copy. If it does not finish, the owner of `acls` must [abandon](StagedAcls::abandon) them.
     pub(crate) fn new(cli: &'p Cli, to: &'p ZnodeLocation, force: bool, acls: &'p mut StagedAcls) -> Copier<'p> {
-        let written = WriteCounts::default();
         let bar = progress("copied");
         Copier {
             cli,
             to,
             force,
             batch: Vec::new(),
+            batch_bytes: 0,
             counters: Vec::new(),
-            gap: None,
             acls,
-            written,
+            writer: RecordWriter::new(force),
             bar,
         }
     }
@@ -93,13 +87,15 @@ impl<'p> Copier<'p> {
             children,
         } = znode;
 
-        // Advancing a counter creates a temporary child. That is done before the first real child is written, because
-        // a quota may leave no room afterwards.
-        let previous_gap = self.gap.take();
-        if let Some(gap) = previous_gap
-            && gap.path == parent(&record.path)
+        // Advancing a counter creates a temporary child. That is done just before the first real child is written,
+        // because a quota may leave no room afterwards. A znode without children waits for `restore_counters`.
+        if let Some(previous) = self.batch.last_mut()
+            && previous.record.path != parent(&record.path)
         {
-            self.skip_numbers(gap).await?;
+            previous.gap_len = 0;
+        }
+        if self.batch.len() == BATCH_LEN || self.batch_bytes >= BATCH_BYTES {
+            self.flush().await?;
         }
 
         let is_parent = children > 0 || next_sequence.is_some();
@@ -109,73 +105,59 @@ impl<'p> Copier<'p> {
         let needs_access = may_forbid_children || may_forbid_overwrite;
         self.acls.stage(self.cli, self.to, &mut record, needs_access).await?;
 
+        let mut gap_len = 0;
         if let Some(next) = next_sequence {
             self.counters.push((record.path.clone(), next));
-            let len = i64::from(next) - children as i64;
+            // The source has used these numbers, but the copied children do not account for them.
+            let unused = i64::from(next) - children as i64;
             // Only a persistent znode has its gap skipped early. The server could delete a container as soon as the
             // temporary child is gone.
-            if len > 0 && matches!(record.kind, None | Some(ZnodeKind::Persistent)) {
-                let path = record.path.clone();
-                self.gap = Some(SequenceGap { path, len });
+            if unused <= GAP_MAX && matches!(record.kind, None | Some(ZnodeKind::Persistent)) {
+                gap_len = unused;
             }
         }
 
-        self.batch.push(record);
-        if self.batch.len() == BATCH_LEN {
-            self.flush().await?;
-        }
+        self.batch_bytes += record.data.as_ref().map_or(0, Vec::len);
+        self.batch.push(UnwrittenZnode { record, gap_len });
         Ok(())
     }
 
     /// Completes the copy, and returns the totals.
     pub(crate) async fn finish(mut self) -> Result<WriteCounts, CliError> {
+        if let Some(last) = self.batch.last_mut() {
+            last.gap_len = 0;
+        }
         self.flush().await?;
         self.bar.set_message("restoring sequence counters and ACLs; copied");
-        self.target().while_responsive(self.restore_counters()).await?;
+        let to = self.acls.target_or(self.to);
+        to.while_responsive(self.restore_counters(to)).await?;
         if self.acls.target.is_some() {
             self.acls.restore().await?;
             // The user's session may be on a server that has not applied the second session's writes.
             self.to.sync().await?;
         }
         self.bar.finish_and_clear();
-        Ok(self.written)
-    }
-
-    /// Returns the location to write to. It uses the second session of [`StagedAcls`] if that is open, because only
-    /// that session has the access that staged ACLs grant. Otherwise it uses the user's session.
-    fn target(&self) -> &ZnodeLocation {
-        self.acls.target.as_ref().unwrap_or(self.to)
-    }
-
-    /// Writes the pending znodes, and advances the counter of the last one past its gap.
-    async fn skip_numbers(&mut self, gap: SequenceGap) -> Result<(), CliError> {
-        self.flush().await?;
-        let to = self.target();
-        let advanced = async {
-            // A failure can be ignored here, because `restore_counters` tries again and reports its own failure.
-            let _ = recipe::sequence::advance(&to.client, &to.absolute(&gap.path), gap.len).await;
-            Ok(())
-        };
-        to.while_responsive(advanced).await
+        Ok(self.writer.counts())
     }
 
     async fn flush(&mut self) -> Result<(), CliError> {
-        let to = self.target();
-        let writing = write(&to.client, &to.path, &self.batch, self.force);
-        let written = to.while_responsive(writing).await?;
-        self.written.add(written);
+        let to = self.acls.target_or(self.to);
+        to.while_responsive(self.writer.write(to, &self.batch, &self.bar))
+            .await?;
         self.bar.inc(self.batch.len() as u64);
         self.batch.clear();
+        self.batch_bytes = 0;
         Ok(())
     }
 
     /// Advances the sequence counters of the copied parents. With `-f`, a failure is only a warning.
-    async fn restore_counters(&self) -> Result<(), CliError> {
-        for (path, next) in &self.counters {
-            match advance(self.target(), path, *next).await {
-                Ok(()) => {}
-                Err(error) if self.force => errln!("warning: {}", error.text),
-                Err(error) => return Err(format!("{}; -f accepts that", error.text).into()),
+    async fn restore_counters(&self, to: &ZnodeLocation) -> Result<(), CliError> {
+        for batch in self.counters.chunks(BATCH_LEN) {
+            for problem in advance_all(to, batch).await? {
+                if !self.force {
+                    return Err(format!("{problem}; -f accepts that").into());
+                }
+                errln!("warning: {problem}");
             }
         }
         Ok(())

@@ -1,10 +1,12 @@
 //! The form in which `cp`, `mv`, `export` and `import` transfer a znode: its relative path, data, ACL and kind.
 //!
-//! `json` converts it to and from a line of an exported file, `file` reads such lines, and `writing` creates it on an
-//! ensemble.
+//! `json` converts it to and from a line of an exported file, and `file` reads such lines. `writing` creates batches of
+//! records on an ensemble: `existing` reads what is already there, and `task` chooses the requests for one record.
 
+mod existing;
 mod file;
 mod json;
+mod task;
 mod writing;
 
 use std::fmt;
@@ -21,7 +23,8 @@ use crate::walk::{Visit, Walk};
 pub(super) use file::{ExportedLines, ReadError};
 pub(super) use json::ExportedLine;
 pub use json::{RecordError, fuzz_exported};
-pub use writing::{WriteCounts, write};
+pub(super) use task::{UnwrittenZnode, WriteCounts, set_acl};
+pub(super) use writing::RecordWriter;
 
 /// The create flags of a TTL znode, which [`CreateMode`] does not have.
 pub(super) const TTL_FLAGS: i32 = 5;

@@ -10,7 +10,6 @@ use recipe::sequence::{self, next_number};
 use crate::failure::CliError;
 use crate::session::ZnodeLocation;
 use crate::walk::Visit;
-use crate::watch_flag::NO_WATCH;
 
 /// Returns the number that the znode's next sequential child would get, if a copy must preserve it. That is the case if
 /// the znode has, or may have, sequential children, or if it stores a topic's messages. Returns `None` otherwise.
@@ -29,34 +28,45 @@ pub(super) fn next_sequence(from: &ZnodeLocation, visit: &Visit) -> Option<u32> 
     }
 }
 
-/// Advances the counter of the znode at this relative path to `next`.
-pub(super) async fn advance(to: &ZnodeLocation, relative: &str, next: u32) -> Result<(), CliError> {
-    let path = to.absolute(relative);
-    let stat = to
-        .client
-        .exists(&path, NO_WATCH)
-        .await
-        .map_err(|error| to.map_error(error))?;
+/// Advances the counter of each znode, given by its relative path, to its number. Returns a description of each
+/// counter that stays behind.
+pub(super) async fn advance_all(to: &ZnodeLocation, counters: &[(String, u32)]) -> Result<Vec<String>, CliError> {
+    let paths: Vec<String> = counters.iter().map(|(relative, _)| to.absolute(relative)).collect();
+    let stats = to.client.stats_and_kinds(&paths).await;
 
-    // If the copy has no children, those of the source were all ephemeral, as in a lock. No copied child has a number
-    // that could be used twice, so the counter can stay as it is.
-    if stat.is_some_and(|stat| stat.num_children == 0) && !is_topic_log(&path) {
-        return Ok(());
+    let mut behind = Vec::new();
+    let mut wanted = Vec::new();
+    for ((counter, path), found) in counters.iter().zip(paths).zip(stats) {
+        let next = i64::from(counter.1);
+        if let Ok(Some(found)) = found {
+            // If the copy has no children, those of the source were all ephemeral, as in a lock. No copied child has a
+            // number that could be used twice, so the counter can stay as it is.
+            let is_unused = found.stat.num_children == 0 && !is_topic_log(&path);
+            if is_unused || next_number(&found.stat) >= next {
+                continue;
+            }
+        }
+        behind.push(counter);
+        wanted.push((path, next));
     }
 
-    let problem = match sequence::advance(&to.client, &path, next.into()).await {
-        Ok(true) => return Ok(()),
-        // The copy's counter is more than `GAP_MAX` below `next`.
-        Ok(false) => format!("the limit is {} steps", sequence::GAP_MAX),
-        Err(error) => to.map_error(error).text,
-    };
-
-    let name = to.name(relative);
-    Err(format!(
-        "the sequence counter of {name} cannot be advanced to {next} ({problem}). New sequential children would repeat \
-         old numbers"
-    )
-    .into())
+    let results = sequence::advance_all(&to.client, wanted).await;
+    let results = results.map_err(|error| to.map_error(error))?;
+    let mut problems = Vec::new();
+    for ((relative, next), result) in behind.into_iter().zip(results) {
+        let cause = match result {
+            Ok(true) => continue,
+            // The copy's counter is more than `GAP_MAX` below `next`.
+            Ok(false) => format!("the limit is {} steps", sequence::GAP_MAX),
+            Err(error) => to.map_error(error).text,
+        };
+        let name = to.name(relative);
+        problems.push(format!(
+            "the sequence counter of {name} cannot be advanced to {next} ({cause}). New sequential children would \
+             repeat old numbers"
+        ));
+    }
+    Ok(problems)
 }
 
 /// Returns whether `path` holds a topic's messages. Named subscribers store offsets, so its counter matters even if no

@@ -9,19 +9,19 @@
 use client::ClientError;
 use client::internal::{decoded, sockets};
 use futures_lite::future;
-use proto::record::{Acl, GetAclRequest, GetAclResponse, Request, SetAclRequest, WhoAmIResponse};
+use proto::record::{Acl, GetAclRequest, GetAclResponse, Request, WhoAmIResponse};
 use sha1::Digest as _;
 use tree::acl::perms;
 use tree::code::Code;
 
 use crate::failure::{ATTEMPTS_MAX, CliError, INTERRUPTED};
-use crate::records::{STAGING_USER, ZnodeRecord, is_hidden, is_staged};
+use crate::records::{STAGING_USER, ZnodeRecord, is_hidden, is_staged, set_acl};
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::base64;
 use crate::walk::owned_acl;
 
-/// Number of ACLs that are set in one batch.
-const BATCH_LEN: usize = 100;
+/// Number of ACLs that are set in one batch. They fill the window of a pipeline.
+const BATCH_LEN: usize = 200;
 /// The time limit for restoring ACLs after a signal. It is short, because the process must end within three seconds of
 /// the signal.
 const AFTER_SIGNAL_MS: i64 = 1_500;
@@ -37,6 +37,8 @@ pub(super) struct StagedAcls {
     entries: Option<Vec<Acl<'static>>>,
     /// The absolute paths of the znodes that may have a staged ACL.
     paths: Vec<String>,
+    /// Whether the user's session is known to have an identity for the `auth` scheme.
+    is_authenticated: bool,
 }
 
 impl StagedAcls {
@@ -56,10 +58,12 @@ impl StagedAcls {
             .acl
             .iter()
             .any(|entry| entry.id.scheme.as_deref() == Some("auth"));
-        if has_auth_scheme {
-            check_authenticated(cli, to, &record.path).await?;
-        } else if !needs_access {
+        if !has_auth_scheme && !needs_access {
             return Ok(());
+        }
+        if has_auth_scheme && !self.is_authenticated {
+            check_authenticated(cli, to, &record.path).await?;
+            self.is_authenticated = true;
         }
 
         if self.entries.is_none() {
@@ -70,6 +74,12 @@ impl StagedAcls {
         self.paths.push(to.absolute(&record.path));
         record.acl.extend(self.entries.iter().flatten().cloned());
         Ok(())
+    }
+
+    /// Returns the location to write to. It uses the second session if that is open, because only that session has the
+    /// access that staged ACLs grant. Otherwise it is `to`, with the user's session.
+    pub(crate) fn target_or<'a>(&'a self, to: &'a ZnodeLocation) -> &'a ZnodeLocation {
+        self.target.as_ref().unwrap_or(to)
     }
 
     /// Removes the staged entries, and closes the second session. Returns whether any znode had such entries.
@@ -185,7 +195,7 @@ async fn is_anonymous(to: &ZnodeLocation) -> Result<bool, ClientError> {
 async fn restore_batch(to: &ZnodeLocation, paths: &[String]) -> Result<bool, CliError> {
     for _ in 0..ATTEMPTS_MAX {
         let requests = removals(to, paths).await.map_err(|error| to.map_error(error))?;
-        let replies = to.client.request_all(&requests).await;
+        let replies = to.client.write_each(&requests, Request::clone).await;
         if replies.iter().all(Result::is_ok) {
             return Ok(!requests.is_empty());
         }
@@ -194,7 +204,7 @@ async fn restore_batch(to: &ZnodeLocation, paths: &[String]) -> Result<bool, Cli
 }
 
 /// Returns the requests that remove the staged entries, from those znodes whose ACL this session may set.
-async fn removals<'p>(to: &ZnodeLocation, paths: &'p [String]) -> Result<Vec<Request<'p>>, ClientError> {
+async fn removals(to: &ZnodeLocation, paths: &[String]) -> Result<Vec<Request<'static>>, ClientError> {
     let reads: Vec<_> = paths
         .iter()
         .map(|path| Request::GetAcl(GetAclRequest { path: path.into() }))
@@ -214,12 +224,7 @@ async fn removals<'p>(to: &ZnodeLocation, paths: &'p [String]) -> Result<Vec<Req
         // Skip a znode without staged entries, and one whose ACL this session may not set. The server reveals password
         // hashes only to a session that may set the ACL, so hidden hashes identify the second case.
         if staged.iter().any(|entry| !is_hidden(entry)) {
-            let version = stat.aversion;
-            requests.push(Request::SetAcl(SetAclRequest {
-                path: Some(path.into()),
-                acl: Some(acl),
-                version,
-            }));
+            requests.push(set_acl(path, acl, stat.aversion));
         }
     }
     Ok(requests)

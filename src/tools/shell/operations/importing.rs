@@ -11,7 +11,7 @@ use std::io::{BufWriter, Read, Seek, Write};
 use client::CreateMode;
 use client::path::parent;
 
-use crate::copier::Copier;
+use crate::copier::{BATCH_LEN, Copier, progress};
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::reading::{command_stdin, in_background};
@@ -50,10 +50,16 @@ async fn check(name: &str, to: &ZnodeLocation) -> Result<(File, Parents), CliErr
     let owned_name = name.to_owned();
     let (file, parents) = in_background(move || validate(&owned_name)).await?;
     to.sync().await?;
-    for path in &parents.required {
-        if !to.exists(path).await? {
-            let parent = to.name(path);
-            return Err(format!("{parent} does not exist, and {name} has no line for it before its children").into());
+    let required: Vec<&String> = parents.required.iter().collect();
+    for batch in required.chunks(BATCH_LEN) {
+        let paths: Vec<String> = batch.iter().map(|path| to.absolute(path)).collect();
+        for (path, found) in batch.iter().zip(to.client.stats_and_kinds(&paths).await) {
+            if found.map_err(|error| to.map_error(error))?.is_none() {
+                let parent = to.name(path);
+                return Err(
+                    format!("{parent} does not exist, and {name} has no line for it before its children").into(),
+                );
+            }
         }
     }
     Ok((file, parents))
@@ -124,6 +130,7 @@ fn for_each_record(
     let mut seen = HashSet::new();
     let mut parents = Parents::default();
     let mut lacks_last_line = false;
+    let bar = progress("checked");
     while let Some(line) = lines.next()? {
         let number = lines.number();
         let path = &line.znode.record.path;
@@ -143,6 +150,7 @@ fn for_each_record(
         lacks_last_line = (lacks_last_line || line.is_first) && !line.is_last;
         on_record(&line)?;
         seen.insert(line.znode.record.path);
+        bar.inc(1);
     }
 
     if seen.is_empty() {

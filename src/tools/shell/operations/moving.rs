@@ -10,13 +10,14 @@
 //!
 //! The path and the `Stat` of every znode are kept in memory, but not its data.
 
-use client::internal::{MultiError, decoded};
+use client::internal::{MultiError, Pipeline, WriteFailure};
 use client::path::parent;
 use client::{ClientError, CreateMode};
-use proto::record::{DeleteRequest, ExistsRequest, ExistsResponse, MultiOp, Request, Stat};
+use futures_lite::future;
+use proto::record::{DeleteRequest, MultiOp, MultiRequest, Request, Stat};
 use tree::code::Code;
 
-use crate::copier::{Copier, progress};
+use crate::copier::{BATCH_LEN, Copier, progress};
 use crate::failure::{ATTEMPTS_MAX, CliError};
 use crate::options::ParsedArgs;
 use crate::overlap::{Overlap, overlap, relative};
@@ -27,8 +28,8 @@ use crate::staged_acl::StagedAcls;
 use crate::walk::{Walk, WalkDetail};
 use crate::watch_flag::NO_WATCH;
 
-/// Number of znodes that are checked or deleted in one batch.
-const BATCH_LEN: usize = 100;
+/// Number of znodes that are deleted in one transaction.
+const TRANSACTION_LEN: usize = 100;
 /// Limits of a move in one transaction, which must fit the servers' `jute.maxbuffer`.
 const ATOMIC_NODES_MAX: usize = 500;
 const ATOMIC_BYTES_MAX: usize = 512 << 10;
@@ -280,6 +281,7 @@ async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
 
 /// Fails if any node, or its list of children, has changed since it was read.
 async fn check_unchanged(from: &ZnodeLocation, originals: &[Original]) -> Result<(), CliError> {
+    let bar = progress("checked");
     for batch in originals.chunks(BATCH_LEN) {
         let stats = current_stats(from, batch).await?;
         for (original, current) in batch.iter().zip(stats) {
@@ -287,6 +289,7 @@ async fn check_unchanged(from: &ZnodeLocation, originals: &[Original]) -> Result
                 return Err(original.changed_error(from));
             }
         }
+        bar.inc(batch.len() as u64);
     }
     Ok(())
 }
@@ -314,46 +317,42 @@ async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), Cl
                 None => {}
             }
         }
-        if present.is_empty() {
+        if delete_present(from, &present).await? {
             return Ok(());
-        }
-        let deletes = present.iter().map(|original| original.delete_op(from)).collect();
-        match from.client.multi(deletes).await {
-            Ok(_) => return Ok(()),
-            Err(MultiError::Refused { op, code }) if code != Code::NoNode.to_i32() => {
-                return Err(present.get(op).unwrap_or(&present[0]).refused_error(from, code));
-            }
-            // The reply was lost, or a znode has vanished. The next attempt finds out which znodes remain.
-            Err(_) => {}
         }
     }
     Err(format!("deleting {} failed {ATTEMPTS_MAX} times", from.name(&batch[0].path)).into())
 }
 
+/// Deletes znodes in this order. Returns false if a reply was lost or a znode has vanished, so that some may remain.
+async fn delete_present(from: &ZnodeLocation, present: &[&Original]) -> Result<bool, CliError> {
+    let mut transactions = present.chunks(TRANSACTION_LEN).map(|chunk| {
+        let ops = chunk.iter().map(|original| original.delete_op(from)).collect();
+        (Request::Multi(MultiRequest { ops }), chunk)
+    });
+    let mut pipeline = Pipeline::new(&from.client);
+    while let Some((chunk, outcome)) = pipeline.advance(&mut transactions).await.map_err(CliError::client)? {
+        match outcome {
+            Ok(_) => {}
+            Err(WriteFailure::Refused { op, code }) if code != Code::NoNode.to_i32() => {
+                return Err(chunk.get(op).unwrap_or(&chunk[0]).refused_error(from, code));
+            }
+            Err(_) => return Ok(false),
+        }
+    }
+    Ok(true)
+}
+
 /// Returns the stat that each znode has after a `sync`, or `None` for one that no longer exists.
 async fn current_stats(from: &ZnodeLocation, batch: &[Original]) -> Result<Vec<Option<Stat>>, CliError> {
-    from.sync().await?;
-    let paths: Vec<String> = batch
-        .iter()
-        .map(|original| format!("{}{}", from.path, original.path))
-        .collect();
-    let exists = paths.iter().map(|path| {
-        Request::Exists(ExistsRequest {
-            path: path.into(),
-            watch: false,
-        })
-    });
-    let replies = from.client.read_all(&exists.collect::<Vec<_>>(), &paths).await;
+    let paths: Vec<String> = batch.iter().map(|original| from.absolute(&original.path)).collect();
+    let (synced, results) = future::zip(from.sync(), from.client.stats_and_kinds(&paths)).await;
+    synced?;
 
-    let map_error = |error| from.map_error(error);
     let mut stats = Vec::new();
-    for (reply, path) in replies.into_iter().zip(&paths) {
-        let Some(reply) = reply.map_err(map_error)? else {
-            stats.push(None);
-            continue;
-        };
-        let response: ExistsResponse = decoded(&reply.record, path).map_err(map_error)?;
-        stats.push(Some(response.stat));
+    for found in results {
+        let found = found.map_err(|error| from.map_error(error))?;
+        stats.push(found.map(|found| found.stat));
     }
     Ok(stats)
 }

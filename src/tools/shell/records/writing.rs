@@ -1,352 +1,287 @@
-//! Writes records to an ensemble.
+//! Writes batches of records to an ensemble.
+//!
+//! A round compares the records with the znodes that exist, overwrites those that differ, and then creates the missing
+//! ones. Each of these stages is pipelined. The first request that fails ends the round, and the next round compares the
+//! unfinished records again.
 //!
 //! Invariant: a znode that already exists with the same data, ACL and kind is left unchanged, so an interrupted command can
-//! be repeated.
+//! be repeated. If a record fails, all earlier ones are written.
 
-use std::fmt;
+use std::iter;
 
-use client::internal::{Failure, decoded};
-use client::path::parent;
-use client::{Client, ClientError};
-use futures_lite::future;
-use output::errln;
-use proto::record::{Acl, GetAclRequest, GetAclResponse, MultiOp, Request, SetAclRequest};
-use serde_json::{Value, json};
-use tree::acl::perms;
-use tree::code::Code;
+use client::Client;
+use client::internal::{Pipeline, WriteFailure};
+use indicatif::ProgressBar;
+use proto::record::Request;
+use recipe::sequence::skip_request;
 
-use super::{ZnodeKind, ZnodeRecord, is_staged};
+use super::existing::{ExistingZnode, Found, read_existing};
+use super::task::{Progress, Step, Task, UnwrittenZnode, WriteCounts, WriteOutcome, set_acl};
 use crate::failure::{ATTEMPTS_MAX, CliError};
-use crate::options::ANY_VERSION;
-use crate::show::acl_text;
-use crate::walk::reported_kind;
-use crate::watch_flag::NO_WATCH;
+use crate::session::ZnodeLocation;
 
-/// Counts of what happened to the records that were written.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WriteCounts {
-    /// Number of znodes that were created.
-    pub created: u64,
-    /// Number of existing znodes that differed and were overwritten.
-    pub replaced: u64,
-    /// Number of existing znodes that were already identical.
-    pub same: u64,
-}
+/// After this many failures of one record, a batch sends one request at a time. A server closes the connection on an
+/// oversized request, and that must not use up the attempts of the other records.
+const PIPELINED_FAILURES_MAX: usize = 2;
 
-/// What happened to one record.
-#[derive(Clone, Copy)]
-enum WriteOutcome {
-    Created,
-    Replaced,
-    Unchanged,
-}
-
-impl WriteCounts {
-    /// Adds the counts of `other` to these.
-    pub fn add(&mut self, other: WriteCounts) {
-        self.created += other.created;
-        self.replaced += other.replaced;
-        self.same += other.same;
-    }
-
-    /// Returns the counts as they are printed with `--json`.
-    pub(crate) fn to_json(self) -> Value {
-        json!({ "created": self.created, "replaced": self.replaced, "unchanged": self.same })
-    }
-
-    fn count(&mut self, outcome: WriteOutcome) {
-        match outcome {
-            WriteOutcome::Created => self.created += 1,
-            WriteOutcome::Replaced => self.replaced += 1,
-            WriteOutcome::Unchanged => self.same += 1,
-        }
-    }
-}
-
-impl fmt::Display for WriteCounts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let WriteCounts {
-            created,
-            replaced,
-            same,
-        } = self;
-        write!(f, "{created} created, {replaced} replaced, {same} unchanged")
-    }
-}
-
-/// Creates the records below `root`, parents first. With `force`, they overwrite nodes that differ.
-///
-/// # Errors
-/// If a server refuses a node, or a different node exists.
-pub async fn write(client: &Client, root: &str, records: &[ZnodeRecord], force: bool) -> Result<WriteCounts, CliError> {
-    let mut written = WriteCounts::default();
-    let records = match records {
-        // The root of the whole tree cannot be created, only compared and overwritten.
-        [top, rest @ ..] if root.is_empty() && top.path.is_empty() => {
-            let outcome = replace(client, "/", top, force).await?;
-            written.count(outcome.unwrap_or(WriteOutcome::Unchanged));
-            rest
-        }
-        all => all,
-    };
-
-    let requests: Vec<Request<'_>> = records.iter().map(|record| create_request(record, root)).collect();
-    let replies = client.request_all(&requests).await;
-    for (record, reply) in records.iter().zip(replies) {
-        let outcome = match reply {
-            Ok(_) => WriteOutcome::Created,
-            Err(failure) => recover(client, root, record, force, failure).await?,
-        };
-        written.count(outcome);
-    }
-    Ok(written)
-}
-
-fn create_request<'r>(record: &'r ZnodeRecord, root: &str) -> Request<'r> {
-    match record.op(root) {
-        MultiOp::CreateContainer(create) => Request::CreateContainer(create),
-        MultiOp::CreateTtl(create) => Request::CreateTtl(create),
-        MultiOp::Create(create) => Request::Create(create),
-        _ => unreachable!("records only produce create operations"),
-    }
-}
-
-/// Completes a record whose create has failed, or whose reply was lost.
-async fn recover(
-    client: &Client,
-    root: &str,
-    record: &ZnodeRecord,
+/// Writes the records of one command.
+pub(crate) struct RecordWriter {
+    /// Whether records overwrite znodes that differ.
     force: bool,
-    mut failure: Failure,
-) -> Result<WriteOutcome, CliError> {
-    let path = format!("{root}{}", record.path);
-    let has_ttl = matches!(record.kind, Some(ZnodeKind::Ttl(_)));
-    for attempt in 0..ATTEMPTS_MAX {
-        let is_first_attempt = attempt == 0;
-        match failure {
-            Failure::Code(code) if code == Code::NodeExists.to_i32() => {
-                if let Some(outcome) = replace(client, &path, record, force).await? {
-                    return Ok(outcome);
-                }
-            }
-            // A server checks the parent's ACL before it checks for an existing node, so `NoAuth` may also mean that
-            // the node already exists.
-            Failure::Code(code) if code == Code::NoAuth.to_i32() => {
-                match replace(client, &path, record, force).await? {
-                    Some(outcome) => return Ok(outcome),
-                    // The node does not exist. Retry once, because the parent's ACL may have been set after this create
-                    // was sent.
-                    None if is_first_attempt => {}
-                    None => return Err(CliError::refused(code, &path)),
-                }
-            }
-            // The parent did not exist. Retry once, because the parent's own create may have been repeated after this
-            // one was sent.
-            Failure::Code(code) if code == Code::NoNode.to_i32() && is_first_attempt => {}
-            Failure::Code(code) if code == Code::NoNode.to_i32() => return Err(CliError::refused(code, parent(&path))),
-            Failure::Code(code) if code == Code::Unimplemented.to_i32() && has_ttl => {
-                let advice = "The znode has a TTL, so the target's servers need extendedTypesEnabled=true";
-                return Err(CliError::refused(code, &path).followed_by(advice));
-            }
-            Failure::Code(code) => return Err(CliError::refused(code, &path)),
-            Failure::ConnectionLoss | Failure::SessionLost => {
-                client
-                    .connected()
-                    .await
-                    .map_err(|error| CliError::about(error, &path))?;
-            }
-        }
+    /// Whether the latest record had no znode. The next batch is then sent without a comparison.
+    expects_new_znodes: bool,
+    counts: WriteCounts,
+}
 
-        match client.request(&create_request(record, root)).await {
-            Ok(_) => return Ok(WriteOutcome::Created),
-            Err(next) => failure = next,
+impl RecordWriter {
+    /// Creates a writer. With `force`, records overwrite znodes that differ.
+    pub(crate) fn new(force: bool) -> RecordWriter {
+        RecordWriter {
+            force,
+            expects_new_znodes: false,
+            counts: WriteCounts::default(),
         }
     }
 
-    let bytes = record.data.as_ref().map_or(0, Vec::len);
-    Err(format!("creating {path} failed {ATTEMPTS_MAX} times: check that its {bytes} bytes fit jute.maxbuffer").into())
-}
-
-/// Makes an existing node equal to the record. Returns `None` if it does not exist.
-async fn replace(
-    client: &Client,
-    path: &str,
-    record: &ZnodeRecord,
-    force: bool,
-) -> Result<Option<WriteOutcome>, CliError> {
-    let map_error = |error: ClientError| CliError::about(error, path);
-    let (node, kind) = future::zip(client.get(path, NO_WATCH), existing_kind(client, path)).await;
-    let Some(node) = node.map_err(map_error)? else {
-        return Ok(None);
-    };
-    if node.stat.ephemeral_owner != 0 {
-        return Err(format!("{path} already exists as an ephemeral node, which would vanish with its session").into());
-    }
-    if let Some(existing) = kind.map_err(map_error)?
-        && let Some(wanted) = record.kind
-    {
-        check_kind(path, existing, wanted, force)?;
+    /// Returns the totals of the batches that were written.
+    pub(crate) fn counts(&self) -> WriteCounts {
+        self.counts
     }
 
-    let get_acl = Request::GetAcl(GetAclRequest { path: path.into() });
-    let Some(reply) = client.read(&get_acl, path).await.map_err(map_error)? else {
-        return Ok(None);
-    };
-    let GetAclResponse { acl, .. } = decoded(&reply.record, path).map_err(map_error)?;
-    let existing = ExistingZnode {
-        client,
-        path,
-        data: &node.data,
-        acl: &acl,
-    };
-
-    let is_same_data = existing.has_data_of(record);
-    let is_same = is_same_data && existing.has_acl_of(record);
-    if !is_same && !force {
-        let difference = if is_same_data {
-            "a different ACL"
-        } else {
-            "different data"
-        };
-        return Err(format!("{path} already exists with {difference}; -f overwrites it").into());
-    }
-
-    existing.update(record).await?;
-    let outcome = if is_same {
-        WriteOutcome::Unchanged
-    } else {
-        WriteOutcome::Replaced
-    };
-    Ok(Some(outcome))
-}
-
-/// Returns the kind of the znode at `path`, if it exists and the server reports it.
-async fn existing_kind(client: &Client, path: &str) -> Result<Option<ZnodeKind>, ClientError> {
-    let mut results = client.stats_and_kinds(&[path.to_owned()]).await;
-    let found = results.pop().expect("each path has a result")?;
-    Ok(found.as_ref().and_then(reported_kind).and_then(ZnodeKind::from_owner))
-}
-
-/// Fails if an existing znode has another kind than its record, because no request can change that. `force` accepts a
-/// persistent znode, which cannot vanish earlier than the original.
-fn check_kind(path: &str, existing: ZnodeKind, wanted: ZnodeKind, force: bool) -> Result<(), CliError> {
-    if existing == wanted {
-        return Ok(());
-    }
-    let conflict = format!("{path} already exists as {existing} instead of {wanted}");
-    match existing {
-        ZnodeKind::Persistent if force => {
-            errln!("warning: {conflict}, and stays one");
-            Ok(())
-        }
-        ZnodeKind::Persistent => Err(format!("{conflict}; delete it first, or accept that with -f").into()),
-        _ => Err(format!("{conflict}, and would vanish with its data; delete it first").into()),
-    }
-}
-
-/// A znode at a record's path, as it was before it is overwritten.
-struct ExistingZnode<'a> {
-    client: &'a Client,
-    path: &'a str,
-    data: &'a [u8],
-    acl: &'a [Acl<'a>],
-}
-
-impl ExistingZnode<'_> {
-    fn has_data_of(&self, record: &ZnodeRecord) -> bool {
-        self.data == record.data.as_deref().unwrap_or_default()
-    }
-
-    fn has_acl_of(&self, record: &ZnodeRecord) -> bool {
-        final_acl(self.acl) == final_acl(&record.acl)
-    }
-
-    /// Sets the data and the ACL where they differ, in an order that never exposes secret data.
+    /// Writes `znodes` below `to`. Parents must come before their children.
     ///
-    /// Data is secret if the record's ACL does not let every client read. Data that is not secret is written before the
-    /// ACL. Secret data is written while the znode is unreadable if the ACL changes, and after the ACL otherwise.
-    async fn update(&self, record: &ZnodeRecord) -> Result<(), CliError> {
-        let is_same_data = self.has_data_of(record);
-        let is_same_acl = self.has_acl_of(record);
-        let is_secret = !record.grants_anyone(perms::READ);
-
-        if !is_same_data && !is_secret {
-            self.set_data(record).await?;
-        } else if !is_same_data && !is_same_acl {
-            self.set_data_while_unreadable(record).await?;
+    /// # Errors
+    /// The error of the first znode that a server refuses, or that exists and differs.
+    pub(crate) async fn write(
+        &mut self,
+        to: &ZnodeLocation,
+        znodes: &[UnwrittenZnode],
+        bar: &ProgressBar,
+    ) -> Result<(), CliError> {
+        let mut batch = Batch {
+            client: &to.client,
+            tasks: znodes.iter().map(|znode| Task::new(to, znode)).collect(),
+            bar,
+        };
+        if self.expects_new_znodes {
+            batch.send_round().await?;
+        }
+        while !batch.unfinished().is_empty() {
+            batch.compare(self.force).await;
+            batch.send_round().await?;
         }
 
-        let lacks_staged_entry = record
-            .acl
-            .iter()
-            .any(|entry| is_staged(entry) && !self.acl.contains(entry));
-        if !is_same_acl || lacks_staged_entry {
-            match self.set_acl(record.acl.clone()).await {
-                Ok(()) => {}
-                // The final ACL is already in place, and only adding the staged entries was refused, which needs admin
-                // permission. The copy can succeed without them, if the children already exist or the ACL allows
-                // creating them.
-                Err(Failure::Code(code)) if is_same_acl && code == Code::NoAuth.to_i32() => {}
-                Err(failure) => return Err(CliError::failed(failure, self.path)),
-            }
+        if let Some(error) = batch.first_error() {
+            return Err(batch.reveal_old_data(error).await);
         }
-
-        // Secret data under an unchanged ACL is written last, because the write may need the staged entries.
-        if !is_same_data && is_secret && is_same_acl {
-            self.set_data(record).await?;
+        for outcome in batch.tasks.iter().filter_map(|task| task.outcome) {
+            self.counts.count(outcome);
+            self.expects_new_znodes = outcome == WriteOutcome::Created;
         }
-        Ok(())
-    }
-
-    /// Sets the data under an ACL that lets only this command read. Otherwise the old ACL would expose the new data,
-    /// or the new ACL the old data.
-    async fn set_data_while_unreadable(&self, record: &ZnodeRecord) -> Result<(), CliError> {
-        let failed = |failure| CliError::failed(failure, self.path);
-        let mut unreadable = self.acl.to_vec();
-        for entry in &mut unreadable {
-            entry.perms &= !perms::READ;
-        }
-        unreadable.extend(record.acl.iter().filter(|entry| is_staged(entry)).cloned());
-        self.set_acl(unreadable).await.map_err(failed)?;
-
-        let result = self.set_data(record).await;
-        // Restore the old ACL only if the old data is known to be in place. After a lost connection, the write may have
-        // succeeded, and the old ACL would then expose the new data.
-        if result.is_err() && self.still_has_old_data().await {
-            self.set_acl(self.acl.to_vec()).await.map_err(failed)?;
-        }
-        result
-    }
-
-    /// Returns whether the znode is known to have its old data. Returns false if that cannot be checked.
-    async fn still_has_old_data(&self) -> bool {
-        if self.client.sync(self.path).await.is_err() {
-            return false;
-        }
-        let current = self.client.get(self.path, NO_WATCH).await;
-        matches!(current, Ok(Some(znode)) if znode.data == self.data)
-    }
-
-    async fn set_data(&self, record: &ZnodeRecord) -> Result<(), CliError> {
-        let data = record.data.as_deref().unwrap_or_default();
-        match self.client.set(self.path, data, ANY_VERSION).await {
-            Ok(_) => Ok(()),
-            Err(failure) => Err(CliError::failed_write(failure, self.path, data.len())),
-        }
-    }
-
-    async fn set_acl(&self, acl: Vec<Acl<'_>>) -> Result<(), Failure> {
-        let request = Request::SetAcl(SetAclRequest {
-            path: Some(self.path.into()),
-            acl: Some(acl),
-            version: ANY_VERSION,
-        });
-        self.client.request(&request).await?;
         Ok(())
     }
 }
 
-/// Returns the entries that remain after the copy, as text.
-fn final_acl(acl: &[Acl<'_>]) -> Vec<String> {
-    acl.iter().filter(|entry| !is_staged(entry)).map(acl_text).collect()
+/// What a request does for its record.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Step(Step),
+    /// It advances the znode's sequence counter to this number.
+    SkipTo(i64),
+}
+
+/// The index of a task, and the purpose of a request for it.
+type Tag = (usize, Purpose);
+type Outcomes = Vec<(Tag, Result<(), WriteFailure>)>;
+
+/// The records that are written together.
+struct Batch<'r> {
+    client: &'r Client,
+    tasks: Vec<Task<'r>>,
+    bar: &'r ProgressBar,
+}
+
+impl Batch<'_> {
+    /// Returns the indexes of the tasks that need further requests. After a failed task, no new one is started.
+    fn unfinished(&self) -> Vec<usize> {
+        let mut indexes = Vec::new();
+        let mut has_failed = false;
+        for (index, task) in self.tasks.iter().enumerate() {
+            match task.progress {
+                Progress::Failed(_) => has_failed = true,
+                Progress::Started => indexes.push(index),
+                _ if has_failed => {}
+                Progress::Written if task.gap.is_empty() => {}
+                Progress::New | Progress::Written => indexes.push(index),
+            }
+        }
+        indexes
+    }
+
+    fn first_error(&self) -> Option<CliError> {
+        self.tasks.iter().find_map(|task| match &task.progress {
+            Progress::Failed(error) => Some(error.clone()),
+            _ => None,
+        })
+    }
+
+    async fn read(&self, indexes: &[usize]) -> Vec<Found<ExistingZnode>> {
+        let paths: Vec<String> = indexes.iter().map(|index| self.tasks[*index].path.clone()).collect();
+        let data: Vec<&[u8]> = indexes.iter().map(|index| self.tasks[*index].data()).collect();
+        read_existing(self.client, &paths, &data).await
+    }
+
+    /// Chooses the steps of the unfinished tasks.
+    async fn compare(&mut self, force: bool) {
+        let indexes = self.unfinished();
+        let znodes = self.read(&indexes).await;
+        let mut has_failed = false;
+        for (index, found) in indexes.into_iter().zip(znodes) {
+            let task = &mut self.tasks[index];
+            if !has_failed || task.progress == Progress::Started {
+                task.plan(found, force);
+                has_failed |= matches!(task.progress, Progress::Failed(_));
+            }
+        }
+    }
+
+    /// Sends the planned requests until one fails. The existing znodes come first, because a child may need the new ACL
+    /// of its parent.
+    async fn send_round(&mut self) -> Result<(), CliError> {
+        loop {
+            let outcomes = self.send(self.overwrites()).await?;
+            if outcomes.is_empty() {
+                break;
+            }
+            if !self.record(outcomes) {
+                return Ok(());
+            }
+        }
+
+        let creations = self.unfinished().into_iter().flat_map(|index| self.creation(index));
+        let outcomes = self.send(creations).await?;
+        self.record(outcomes);
+        Ok(())
+    }
+
+    /// Returns the next request of each task that overwrites a znode.
+    fn overwrites(&self) -> impl Iterator<Item = (Request<'_>, Tag)> {
+        self.unfinished().into_iter().filter_map(|index| {
+            let task = &self.tasks[index];
+            let step = task.next_step().filter(|step| *step != Step::Create)?;
+            Some((task.request(step), (index, Purpose::Step(step))))
+        })
+    }
+
+    /// Returns the requests that create a task's znode if it is missing, and then skip its unused sequence numbers.
+    fn creation(&self, index: usize) -> impl Iterator<Item = (Request<'_>, Tag)> {
+        let task = &self.tasks[index];
+        let create = task
+            .next_step()
+            .map(|step| (task.request(step), (index, Purpose::Step(step))));
+        let mut numbers = task.gap.clone();
+        let skips = iter::from_fn(move || {
+            if numbers.is_empty() {
+                return None;
+            }
+            let request: Request<'_> = skip_request(self.client, &task.path, &mut numbers);
+            Some((request, (index, Purpose::SkipTo(numbers.start))))
+        });
+        create.into_iter().chain(skips)
+    }
+
+    /// Sends requests until one fails, and returns the outcomes of all that it has tried to send.
+    async fn send<'q>(&self, mut requests: impl Iterator<Item = (Request<'q>, Tag)>) -> Result<Outcomes, CliError> {
+        let mut pipeline = Pipeline::new(self.client);
+        if self.tasks.iter().any(|task| task.failures >= PIPELINED_FAILURES_MAX) {
+            pipeline = pipeline.at_most(1);
+        }
+
+        let mut outcomes = Vec::new();
+        let mut has_failed = false;
+        while let Some((tag, outcome)) = pipeline.advance(&mut requests).await.map_err(CliError::client)? {
+            let outcome = outcome.map(drop);
+            match (tag.1, outcome) {
+                (Purpose::Step(step), Err(failure)) if step.accepts(failure) && !has_failed => pipeline.resume(),
+                (_, Err(_)) => has_failed = true,
+                (Purpose::SkipTo(number), Ok(())) => {
+                    self.bar.set_prefix(format!("skipped {number} sequence numbers; "))
+                }
+                (Purpose::Step(_), Ok(())) => {}
+            }
+            outcomes.push((tag, outcome));
+        }
+        self.bar.set_prefix("");
+        Ok(outcomes)
+    }
+
+    /// Passes outcomes to their tasks, and returns whether the round can go on. Only the first failure can be final,
+    /// because it may have caused the later ones.
+    fn record(&mut self, outcomes: Outcomes) -> bool {
+        let mut first_failure = None;
+        for ((index, purpose), outcome) in outcomes {
+            let task = &mut self.tasks[index];
+            match (purpose, outcome) {
+                (Purpose::Step(step), Ok(())) => task.on_applied(step),
+                (Purpose::Step(step), Err(failure)) if step.accepts(failure) => task.end_step(),
+                (Purpose::Step(step), Err(failure)) => {
+                    if failure == WriteFailure::Unknown {
+                        task.on_maybe_applied(step);
+                    }
+                    if failure == WriteFailure::Unknown || first_failure.is_none() {
+                        task.failures += 1;
+                    }
+                    if first_failure.is_none() {
+                        task.judge(step, failure);
+                        first_failure = Some(purpose);
+                    }
+                }
+                (Purpose::SkipTo(number), Ok(())) => {
+                    task.gap.start = number;
+                    task.failures = 0;
+                }
+                (Purpose::SkipTo(_), Err(failure)) => {
+                    if first_failure.is_none() {
+                        task.failures += 1;
+                    }
+                    let is_final = matches!(failure, WriteFailure::Refused { .. }) || task.failures >= ATTEMPTS_MAX;
+                    let follows_failed_step = matches!(first_failure.get_or_insert(purpose), Purpose::Step(_));
+                    // Giving up is no error, because the copy checks all counters at its end.
+                    if is_final && !follows_failed_step {
+                        task.gap.end = 0;
+                    }
+                }
+            }
+        }
+        first_failure.is_none()
+    }
+
+    /// Restores the ACLs of the znodes that failed while they were hidden, and adds the outcome to `error`. It does so
+    /// only where the old data is known to be in place, because the old ACL would expose the new data.
+    async fn reveal_old_data(&self, error: CliError) -> CliError {
+        let is_hidden = |task: &Task<'_>| task.before_hiding.is_some() && task.progress != Progress::Written;
+        let indexes: Vec<usize> = (0..self.tasks.len())
+            .filter(|index| is_hidden(&self.tasks[*index]))
+            .collect();
+        if indexes.is_empty() {
+            return error;
+        }
+
+        let mut requests = Vec::new();
+        for (index, found) in indexes.iter().zip(self.read(&indexes).await) {
+            let task = &self.tasks[*index];
+            if let (Some(before), Ok(Some(now))) = (&task.before_hiding, found)
+                && now.stat.mzxid == before.stat.mzxid
+            {
+                requests.push(set_acl(&task.path, before.acl.clone(), now.stat.aversion));
+            }
+        }
+        let outcomes = self.client.write_each(&requests, Request::clone).await;
+        match indexes.len() - outcomes.iter().flatten().count() {
+            0 => error,
+            count => error.followed_by(&format!(
+                "{count} znodes may be unreadable until the command is repeated"
+            )),
+        }
+    }
 }

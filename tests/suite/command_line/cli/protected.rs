@@ -67,8 +67,8 @@ fn a_failed_copy_has_its_final_acls_and_can_be_completed() {
 
     import(&server, &["/t", "--auth", BOB], &format!("{lines}{{\"path\":\"/zz\"}}")).expect_success("import");
 
-    // Bob cannot read the last znode of the source. The 120 children before it fill more than the first batch.
-    let children: String = (0..120)
+    // Bob cannot read the last znode of the source. The 220 children before it fill more than the first batch.
+    let children: String = (0..220)
         .map(|number| format!("{{\"path\":\"/n{number}\"}}\n"))
         .collect();
     let unreadable = r#"{"path":"/z","acl":["digest:eve:h=:r"]}"#;
