@@ -2,7 +2,7 @@
 //!
 //! Invariant: while the loop sleeps, the timerfd expires no later than the earliest deadline. The timerfd may expire
 //! earlier, because it is not changed when a timer is cancelled. Most timers are cancelled, so most sleeps need no
-//! system call to set the timerfd.
+//! system call to set the timerfd. The exception is a cancelled timer that is about to end a long sleep.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,6 +12,10 @@ use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
+
+/// The timerfd is set again if it would expire within this time, and at least this much too early. That costs less than
+/// the wake-up. In the other cases, a new timer is likely to need the timerfd soon.
+const SOON: Duration = Duration::from_millis(10);
 
 /// Identifies a timer. Keys sort by deadline, and then in the order in which the timers were started.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +95,11 @@ impl Timers {
         let (Some(earliest), Some(timerfd)) = (self.earliest(), &self.timerfd) else {
             return;
         };
-        if self.armed.get().is_some_and(|armed| armed <= earliest) {
+        let would_wake_in_vain = |armed| armed + SOON <= earliest && armed < Instant::now() + SOON;
+        if let Some(armed) = self.armed.get()
+            && armed <= earliest
+            && !would_wake_in_vain(armed)
+        {
             return;
         }
 
@@ -123,5 +131,40 @@ impl Timers {
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         self.timers.waiting.borrow_mut().remove(&self.key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_lite::future::{block_on, poll_once};
+    use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// Returns whether the timerfd is set again after the first of two timers has been cancelled.
+    fn is_set_again(cancelled: Duration, remaining: Duration) -> bool {
+        let timerfd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC).unwrap();
+        let timers = Timers::new(Some(timerfd));
+        let now = Instant::now();
+        let mut second = pin!(timers.wait_until(now + remaining));
+        assert!(block_on(poll_once(&mut second)).is_none());
+        {
+            let mut first = pin!(timers.wait_until(now + cancelled));
+            assert!(block_on(poll_once(&mut first)).is_none());
+            timers.arm();
+        }
+        timers.arm();
+        timers.armed.get() == Some(now + remaining)
+    }
+
+    #[test]
+    fn the_timerfd_is_set_again_only_if_it_would_soon_end_a_long_sleep() {
+        assert!(is_set_again(SOON / 2, HOUR));
+        assert!(!is_set_again(SOON / 2, SOON));
+        assert!(!is_set_again(HOUR, 2 * HOUR));
     }
 }
