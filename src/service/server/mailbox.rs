@@ -7,6 +7,7 @@
 //!   (`receive`). A task can fall behind, so in that case the bounds below apply too.
 //! - A *far* mailbox is a bounded channel of batches between two executors. A turn's messages are batched, so that the
 //!   other executor is woken only once. There is no timer: even a single message is sent at the end of its turn.
+//!   The channel holds no lock while it wakes the receiver, which would otherwise have to wait for that lock at once.
 //!
 //! Invariant: messages arrive in the order in which they were posted, and none is lost while both ends exist. Messages
 //! for a role that has stopped are dropped.
@@ -18,10 +19,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::{iter, mem};
 
-use async_channel::{Receiver, Sender, TrySendError};
+use futures_channel::mpsc::{self, Receiver, SendError, Sender};
+use futures_lite::StreamExt as _;
 use runtime::notify::Notify;
 
 /// The maximum number of batches in flight in one mailbox.
@@ -52,7 +55,7 @@ pub enum Inlet<T: Send + 'static> {
     /// From a role on the same executor.
     Near(Rc<Near<T>>),
     /// From another executor.
-    Far(Receiver<Vec<T>>),
+    Far(RefCell<Receiver<Vec<T>>>),
 }
 
 /// A mailbox within an executor.
@@ -69,7 +72,7 @@ pub struct Near<T> {
 }
 
 struct Far<T: Send + 'static> {
-    sender: Sender<Vec<T>>,
+    sender: RefCell<Sender<Vec<T>>>,
     /// Messages that were posted but not yet sent.
     waiting: RefCell<VecDeque<T>>,
     waiting_bytes: Cell<usize>,
@@ -109,7 +112,8 @@ pub enum MailboxEnds<T: Send + 'static> {
 impl<T: Send + 'static> MailboxEnds<T> {
     /// Creates a mailbox between two executors. Returns the sender's end and the receiver's end.
     pub(crate) fn between_executors() -> (MailboxEnds<T>, MailboxEnds<T>) {
-        let (sender, receiver) = async_channel::bounded(BATCHES_MAX);
+        // The channel has one more slot for its sender.
+        let (sender, receiver) = mpsc::channel(BATCHES_MAX - 1);
         (MailboxEnds::Outlet(sender), MailboxEnds::Inlet(receiver))
     }
 }
@@ -125,7 +129,7 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
             }
             MailboxEnds::Outlet(sender) => {
                 let far = Rc::new(Far {
-                    sender,
+                    sender: RefCell::new(sender),
                     waiting: RefCell::default(),
                     waiting_bytes: Cell::new(0),
                     is_blocked: Cell::new(false),
@@ -136,7 +140,7 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
                 runtime::spawn(Rc::clone(&far).send_backlog()).detach();
                 (Some(Outlet(Sending::Far(far))), None)
             }
-            MailboxEnds::Inlet(receiver) => (None, Some(Inlet::Far(receiver))),
+            MailboxEnds::Inlet(receiver) => (None, Some(Inlet::Far(RefCell::new(receiver)))),
         }
     }
 }
@@ -222,8 +226,11 @@ impl<T: Send + Weigh + 'static> Far<T> {
         while !self.is_blocked.get() {
             let Some(batch) = self.take_batch() else { return };
             // If the receiver has stopped, the batch is dropped.
-            if let Err(TrySendError::Full(batch)) = self.sender.try_send(batch) {
-                self.put_back(batch);
+            let sent = self.sender.borrow_mut().try_send(batch);
+            if let Err(error) = sent
+                && error.is_full()
+            {
+                self.put_back(error.into_inner());
                 self.is_blocked.set(true);
                 self.blocked.notify();
             }
@@ -261,12 +268,18 @@ impl<T: Send + Weigh + 'static> Far<T> {
         }
     }
 
+    /// Sends a batch as soon as the channel has room. Fails if the receiver has stopped.
+    async fn send(&self, batch: Vec<T>) -> Result<(), SendError> {
+        poll_fn(|cx| self.sender.borrow_mut().poll_ready(cx)).await?;
+        self.sender.borrow_mut().start_send(batch)
+    }
+
     /// Sends the queued messages whenever `dispatch` has found the channel full.
     async fn send_backlog(self: Rc<Self>) {
         loop {
             self.blocked.wait().await;
             while let Some(batch) = self.take_batch() {
-                if self.sender.send(batch).await.is_err() {
+                if self.send(batch).await.is_err() {
                     self.waiting.borrow_mut().clear();
                     self.waiting_bytes.set(0);
                 }
@@ -350,7 +363,7 @@ impl<T: Send + 'static> Inlet<T> {
                 }
                 near.posted.wait().await;
             },
-            Inlet::Far(receiver) => receiver.recv().await.ok(),
+            Inlet::Far(receiver) => poll_fn(|cx| receiver.borrow_mut().poll_next(cx)).await,
         }
     }
 }
