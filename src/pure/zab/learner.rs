@@ -15,6 +15,7 @@
 //! Entries are logged as they arrive, even before NEWLEADER, whereas Java keeps them in memory until then. This is safe
 //! because they are a prefix of an elected leader's history.
 
+mod acks;
 mod early_commit;
 mod origin;
 mod reconfig;
@@ -111,8 +112,10 @@ pub struct Learner {
     is_paused: bool,
     /// No proposal has arrived since DIFF, TRUNC or SNAP, so the next one may have any zxid.
     awaits_first_proposal: bool,
-    /// The last proposal that this member has acknowledged.
+    /// The last proposal that this member has acknowledged, or whose ACK it withholds.
     acked: Zxid,
+    /// Whether the ACK of `acked` has not been sent yet.
+    is_ack_withheld: bool,
     /// The zxid of the last DURABLE on this link, or 0 if there has been none.
     leader_durable: Zxid,
     /// When the leader was last heard. Time in which this member does not read the leader's packets also advances it.
@@ -193,6 +196,7 @@ impl Learner {
             is_paused: false,
             awaits_first_proposal: true,
             acked: Zxid::ZERO,
+            is_ack_withheld: false,
             leader_durable: Zxid::ZERO,
             heard_at: now,
             give_up_at: now.plus(connect_delay_ms).plus(limits.connect_ms),
@@ -324,7 +328,10 @@ impl Learner {
         self.heard_at = now;
 
         match (self.stage, packet) {
-            (LearnerStage::Serving, Packet::Ping { last }) => self.send(Packet::Pong { last }, out),
+            (LearnerStage::Serving, Packet::Ping { last }) => {
+                self.send_withheld_ack(out);
+                self.send(Packet::Pong { last }, out);
+            }
             (_, Packet::Ping { .. }) => {}
             (LearnerStage::Greeting, Packet::LeaderInfo { epoch, is_ringkeeper }) => {
                 self.leader_is_ringkeeper = is_ringkeeper;
@@ -360,6 +367,7 @@ impl Learner {
     fn on_pause(&mut self, out: &mut Outbox) {
         self.is_paused = true;
         out.push(Action::Pause);
+        self.send_withheld_ack(out);
         self.send(Packet::Paused, out);
     }
 
@@ -448,24 +456,7 @@ impl Learner {
         }
     }
 
-    /// Acknowledges durable proposals: one cumulative ACK to Ringkeeper, or one per proposal to Java.
-    fn acknowledge(&mut self, history: &History, out: &mut Outbox) {
-        let durable = history.durable();
-        if self.is_observer || durable <= self.acked {
-            return;
-        }
-
-        if self.leader_is_ringkeeper {
-            self.send(Packet::Ack { zxid: durable }, out);
-        } else {
-            for (zxid, _) in history.after(self.acked).take_while(|(zxid, _)| *zxid <= durable) {
-                self.send(Packet::Ack { zxid: *zxid }, out);
-            }
-        }
-        self.acked = durable;
-    }
-
-    /// Handles timers: the next connection attempt, and the timeouts for connecting and for a silent leader.
+    /// Handles timers: the next connection attempt, a withheld ACK, and the timeouts for connecting and for a silent leader.
     pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
         if let LearnerStage::Connecting { retry_at, .. } = &mut self.stage {
             if now >= self.give_up_at {
@@ -478,6 +469,7 @@ impl Learner {
                 });
             }
         } else if self.takes_packets() {
+            self.send_withheld_ack(out);
             self.check_silence(now, out);
         } else {
             // This member is not reading the leader's packets while it waits for its own disk, so the leader does not

@@ -102,6 +102,44 @@ fn a_follower_that_has_committed_early_gets_no_commit() {
     assert_eq!(world.names_queued_for(2), ["COMMIT"]);
 }
 
+/// Returns a world in which member 1 has got the COMMIT of a proposal, and has then stored that proposal.
+fn with_late_disk() -> (World, Zxid) {
+    let mut world = started(3);
+    world.stall_disk(1);
+    let zxid = world.propose(1);
+    world.settle();
+    world.step_disk(1);
+    (world, zxid)
+}
+
+#[test]
+fn the_ack_of_a_committed_proposal_waits_for_the_next_tick() {
+    let (mut world, zxid) = with_late_disk();
+    assert_eq!(world.queued_for(3), []);
+    world.act(1, Peer::on_tick);
+    world.act(1, Peer::on_tick);
+    assert_eq!(world.queued_for(3), [Packet::Ack { zxid }]);
+}
+
+#[test]
+fn the_next_ack_replaces_a_withheld_one() {
+    let (mut world, _) = with_late_disk();
+    world.stall_disk(2);
+    let zxid = world.propose(2);
+    world.settle();
+    world.step_disk(1);
+    world.act(1, Peer::on_tick);
+    assert_eq!(world.queued_for(3), [Packet::Ack { zxid }]);
+}
+
+#[test]
+fn a_handover_waits_for_no_withheld_ack() {
+    let (mut world, _) = with_late_disk();
+    world.begin_stop(3);
+    world.settle_without(&[2, 3]);
+    assert_eq!(world.names_queued_for(3), ["ACK", "PAUSED"]);
+}
+
 #[test]
 fn five_voters_wait_for_a_commit_and_a_round() {
     let mut world = started(5);
