@@ -76,6 +76,8 @@ struct Far<T: Send + 'static> {
     /// Messages that were posted but not yet sent.
     waiting: RefCell<VecDeque<T>>,
     waiting_bytes: Cell<usize>,
+    /// Whether the next `dispatch` sends. Postponed messages do not set it.
+    is_due: Cell<bool>,
     /// Whether the channel was full. The `send_backlog` task then does all sending, to preserve the order.
     is_blocked: Cell<bool>,
     blocked: Notify,
@@ -132,6 +134,7 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
                     sender: RefCell::new(sender),
                     waiting: RefCell::default(),
                     waiting_bytes: Cell::new(0),
+                    is_due: Cell::new(false),
                     is_blocked: Cell::new(false),
                     blocked: Notify::default(),
                     has_advanced: Cell::new(false),
@@ -148,6 +151,14 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
 impl<T: Send + Weigh + 'static> Outlet<T> {
     /// Queues a message. It is sent by the next `dispatch`.
     pub fn post(&self, message: T) {
+        self.postpone(message);
+        self.release_postponed();
+    }
+
+    /// Queues a message that is not worth waking another executor. It is sent together with the next posted one, or
+    /// after [`release_postponed`](Outlet::release_postponed). A near mailbox does not delay it.
+    #[inline]
+    pub(crate) fn postpone(&self, message: T) {
         match &self.0 {
             Sending::Near(near) => {
                 // A mailbox that is drained in every turn has no limit and no task to wake.
@@ -165,6 +176,14 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
         }
     }
 
+    /// Makes the next `dispatch` send the postponed messages.
+    #[inline]
+    pub(crate) fn release_postponed(&self) {
+        if let Sending::Far(far) = &self.0 {
+            far.is_due.set(true);
+        }
+    }
+
     /// Queues a report that is repeated at an interval, unless the mailbox is full and the receiver has taken nothing
     /// since the last one. A busy receiver thus gets every report, and they do not pile up for one that hangs.
     pub(crate) fn post_periodic(&self, report: T) {
@@ -179,7 +198,9 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
 
     /// Sends as many posted messages as the channel has room for. Never blocks.
     pub fn dispatch(&self) {
-        if let Sending::Far(far) = &self.0 {
+        if let Sending::Far(far) = &self.0
+            && far.is_due.take()
+        {
             far.dispatch();
         }
     }

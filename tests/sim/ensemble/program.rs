@@ -90,6 +90,11 @@ impl Program {
         self.threads.timer_wake_ups()
     }
 
+    /// Returns how many steps the executors of `role` have taken.
+    pub fn steps(&self, role: &str) -> u64 {
+        self.threads.steps(role)
+    }
+
     /// Begins or ends a stall or a failure of name lookups. The change takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         let change = if begins { 1 } else { -1 };

@@ -177,6 +177,11 @@ impl Server {
         self.program.timer_wake_ups()
     }
 
+    /// Returns how many steps the executors of `role` have taken.
+    pub fn steps(&self, role: &str) -> u64 {
+        self.program.steps(role)
+    }
+
     /// Returns whether the server has found its data damaged, and has not healed.
     pub fn is_damaged(&self) -> bool {
         self.tap.monitor.is_damaged()

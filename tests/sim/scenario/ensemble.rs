@@ -413,6 +413,13 @@ impl SimEnsemble {
         server.expect("the server runs").timer_wake_ups()
     }
 
+    /// Returns how many steps the executors of `role` have taken on a running server.
+    pub(crate) fn steps(&self, node: NodeId, role: &str) -> u64 {
+        let run = self.run.borrow();
+        let server = run.world.node(node).and_then(Process::server);
+        server.expect("the server runs").steps(role)
+    }
+
     /// Calls `inspect` with the tree of a running server.
     pub(crate) fn tree<T>(&self, node: NodeId, inspect: impl FnOnce(&Tree) -> T) -> T {
         let run = self.run.borrow();

@@ -28,6 +28,7 @@ mod healing;
 mod heartbeats;
 mod idle;
 mod keeper;
+mod late_acks;
 mod learners;
 mod lost_majority;
 mod lost_writes;

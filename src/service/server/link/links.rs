@@ -2,7 +2,7 @@
 //!
 //! The link appends the bytes of the replica's messages to the sockets, flushes each socket once, and reports
 //! `Drained` if the replica wants it. Each socket, outgoing connection attempt and listening port has a task, which
-//! sends `FromLink` messages immediately.
+//! sends `FromLink` messages immediately, except for the bytes that the replica has announced with `Expect`.
 //!
 //! If the replica is on the same executor, the flush waits for the tasks that are already runnable. Writes that arrived
 //! together are then proposed with one send, and the leader answers its own clients before it sends the COMMITs.
@@ -244,7 +244,10 @@ impl Links {
                 self.forward_to_heartbeat(message);
             }
             ToLink::RouteObservers(route) => self.route_observers(route),
-            ToLink::Tick(pulse, at) => pulse.set(at),
+            ToLink::Tick(pulse, at) => {
+                pulse.set(at);
+                self.to_replica.release_postponed();
+            }
             ToLink::Heartbeat(heartbeat) => self.heartbeat.set(heartbeat.into()),
             ToLink::Dial {
                 socket,
@@ -265,6 +268,7 @@ impl Links {
             }
             ToLink::Send { socket, bytes } => self.send(socket, bytes),
             ToLink::SendUnreported { socket, bytes } => self.send_unreported(socket, bytes),
+            ToLink::Expect { socket, bytes } => self.set_expected(socket, bytes),
             ToLink::Taken { socket, len } => match self.sockets.get_open(socket) {
                 Some(socket) => socket.on_taken(len),
                 None => self.forward_to_heartbeat(message),
@@ -438,7 +442,7 @@ impl Links {
     async fn serve(&self, socket: &Socket) {
         loop {
             match socket.read(&self.blocks, || self.to_replica.is_full()).await {
-                ReadOutcome::Bytes(bytes) => self.report(FromLink::Bytes(socket.id, bytes, clock::monotonic())),
+                ReadOutcome::Bytes(bytes) => self.on_read(socket, bytes),
                 ReadOutcome::Lost(reason) => {
                     self.on_lost(socket.id, reason);
                     return socket.connection.close();
@@ -449,6 +453,24 @@ impl Links {
                 }
                 ReadOutcome::Closed { finish: false } => return,
             }
+        }
+    }
+
+    /// Handles `Expect`.
+    fn set_expected(&self, id: SocketId, bytes: Bytes) {
+        if let Some(socket) = self.sockets.get_open(id) {
+            socket.set_expected(bytes);
+        }
+    }
+
+    /// Passes received bytes to the replica, and wakes it unless it has expected them.
+    fn on_read(&self, socket: &Socket, bytes: Bytes) {
+        let is_expected = socket.take_expected(&bytes);
+        let message = FromLink::Bytes(socket.id, bytes, clock::monotonic());
+        if is_expected {
+            self.to_replica.postpone(message);
+        } else {
+            self.report(message);
         }
     }
 

@@ -176,6 +176,14 @@ pub enum ToLink {
         /// The bytes to send.
         bytes: Bytes,
     },
+    /// If the next read returns exactly these bytes, the replica needs no wake-up for them. They are reported together
+    /// with the next message, or at the next `Tick`.
+    Expect {
+        /// The connection.
+        socket: SocketId,
+        /// The bytes that are not urgent.
+        bytes: Bytes,
+    },
     /// The replica has handled received bytes, so the link may read more.
     Taken {
         /// The connection.

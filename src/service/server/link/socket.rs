@@ -45,6 +45,8 @@ pub(super) struct Socket {
     pub(super) is_flushing: Cell<bool>,
     /// Whether `Drained` must be reported once all queued bytes have been sent.
     owes_drained: Cell<bool>,
+    /// The bytes of a `ToLink::Expect`, until the next read.
+    expected: Cell<Option<Bytes>>,
     /// The reason of the first failed send.
     send_error: RefCell<Option<LinkError>>,
 }
@@ -84,6 +86,7 @@ impl Socket {
             is_listed: Cell::new(false),
             is_flushing: Cell::new(false),
             owes_drained: Cell::new(false),
+            expected: Cell::new(None),
             send_error: RefCell::new(None),
         }
     }
@@ -106,6 +109,16 @@ impl Socket {
             self.owes_drained.set(false);
         }
         is_due
+    }
+
+    /// Notes that the result of the next read is not urgent if it is `bytes`.
+    pub(super) fn set_expected(&self, bytes: Bytes) {
+        self.expected.set(Some(bytes));
+    }
+
+    /// Returns whether `received` was expected, and ends the expectation.
+    pub(super) fn take_expected(&self, received: &Bytes) -> bool {
+        self.expected.take().as_ref() == Some(received)
     }
 
     /// Reads once. `is_congested` returns whether the mailbox to the replica is full.

@@ -155,6 +155,25 @@ fn a_full_mailbox_takes_a_periodic_report_only_if_its_receiver_advances() {
 }
 
 #[test]
+fn a_postponed_message_leaves_with_the_next_one_or_when_it_is_released() {
+    let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
+    Executor::new(Some(Driver::Epoll)).unwrap().run(async {
+        let outlet = connect_outlet(outlet, &Rc::default()).await;
+        let inlet = connect_inlet(inlet).await;
+        outlet.postpone(weighed(1, 0));
+        outlet.dispatch();
+        outlet.post(weighed(2, 0));
+        outlet.dispatch();
+        assert_eq!(inlet.receive().await.unwrap(), [weighed(1, 0), weighed(2, 0)]);
+
+        outlet.postpone(weighed(3, 0));
+        outlet.release_postponed();
+        outlet.dispatch();
+        assert!(outlet.is_drained());
+    });
+}
+
+#[test]
 fn one_turn_of_any_size_leaves_in_bounded_batches() {
     let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
     run_on_two_executors(

@@ -31,8 +31,8 @@ use tree::tree::Tree;
 use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
 use zab::election::ElectionSettings;
 use zab::electorate::ConfigReader;
-use zab::leader::{LAGGING_AFTER_MS, LearnerHandler, Priority};
-use zab::message::LinkId;
+use zab::leader::{LAGGING_AFTER_MS, LearnerHandler, Priority, RequestFlow};
+use zab::message::{LinkId, Packet};
 use zab::origin::EnsembleId;
 use zab::outbox::{Action, Epochs, Outbox, ServingState};
 use zab::peer::{Peer, PeerInit};
@@ -369,6 +369,18 @@ impl Member {
             let mut learners = peer.handlers();
             learners.any(|(other, learner)| other == link && learner.needs_drained(peer.history()))
         });
+    }
+
+    /// Keeps a link role on another executor from waking this leader for the ACK of a `committed` proposal, unless a
+    /// handover may wait for that ACK.
+    pub(super) fn expect_late_ack(&self, link: LinkId, committed: Zxid) {
+        let owes_only_progress = |learner: &LearnerHandler| {
+            learner.is_serving && learner.acked < committed && learner.requests == RequestFlow::Open
+        };
+        if !self.link().is_near() && self.learner(link).is_some_and(owes_only_progress) {
+            let ack = PeerPacket::Zab(Packet::Ack { zxid: committed });
+            self.connections.expect(link, &ack);
+        }
     }
 
     /// Returns this leader's view of the learner on `link`.

@@ -61,6 +61,8 @@ struct Thread {
     clock: Micros,
     /// Its earliest timer. Only its own steps change that.
     deadline: Option<Micros>,
+    /// How many steps it has taken.
+    steps: u64,
 }
 
 struct Call {
@@ -139,6 +141,7 @@ impl Threads {
         self.timer_wake_ups += u64::from(!thread.executor.is_woken());
         machine.begin_step(thread.clock);
         thread.executor.step();
+        thread.steps += 1;
         thread.clock = machine.steady() + STEP_COST;
 
         let is_in_slow_work = self.has_slow_work && thread.executor.is_woken();
@@ -154,6 +157,12 @@ impl Threads {
     /// Returns how often an executor has been woken only by a timer.
     pub fn timer_wake_ups(&self) -> u64 {
         self.timer_wake_ups
+    }
+
+    /// Returns how many steps the executors whose name contains `role` have taken.
+    pub fn steps(&self, role: &str) -> u64 {
+        let holders = self.executors.iter().filter(|thread| thread.name.contains(role));
+        holders.map(|thread| thread.steps).sum()
     }
 
     /// Stalls the executors whose name contains `role`, or ends such a stall.
@@ -175,6 +184,7 @@ impl Threads {
                         executor: SimulatedExecutor::new(main),
                         clock: now,
                         deadline: None,
+                        steps: 0,
                     });
                 }
                 Submitted::Call(pool, run) => {

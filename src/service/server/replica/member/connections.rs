@@ -333,6 +333,15 @@ impl QuorumConnections {
         }
     }
 
+    /// Announces to the link role that `packet` is not urgent if it arrives next on `link`.
+    pub(crate) fn expect(&self, link: LinkId, packet: &PeerPacket) {
+        let Some(socket) = self.socket_of(link) else { return };
+        let mut encoded = Vec::new();
+        quorum::encode(packet, &mut encoded);
+        let bytes = encoded.into();
+        self.link.post(ToLink::Expect { socket, bytes });
+    }
+
     /// Queues bytes that are not a packet, such as a piece of a snapshot.
     pub(crate) fn send_raw(&mut self, link: LinkId, bytes: Bytes) {
         if let Some((queue, _)) = self.mark_dirty(link) {

@@ -132,6 +132,10 @@ impl ZabHandler<'_> {
                 self.zab.shared.durable_report.raise(zxid);
                 PeerPacket::Zab(packet)
             }
+            Packet::Commit { zxid } => {
+                self.member.expect_late_ack(link, zxid);
+                PeerPacket::Zab(packet)
+            }
             Packet::Ping { .. } if self.zab.sending.is_in_snapshot(link) => return,
             Packet::Hello(hello) => PeerPacket::Hello {
                 hello,
