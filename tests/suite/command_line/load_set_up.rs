@@ -7,6 +7,7 @@ use std::{fs, thread};
 use load::plan::Load;
 use support::command::run;
 use support::needs;
+use support::round_trips::{Relay, floor};
 use support::server::{Settings, free_address};
 use support::wire::opcode;
 
@@ -41,6 +42,25 @@ fn the_set_up_and_the_clean_up_continue_while_replies_arrive() {
         ..Load::of(vec![proxy.parse().unwrap()])
     };
     load.run(&|_| {}).expect("replies keep arriving");
+}
+
+#[test]
+fn the_set_up_and_the_clean_up_are_near_their_floor_of_round_trips() {
+    let server = start(Settings::new());
+    let relay = Relay::new(server.address());
+    // The cases are a wide tree, one with many small directories, and a deep one.
+    for (nodes, depth, directories) in [(2_000, 1, 0), (600, 3, 272), (2, 30, 29)] {
+        let words = format!("--sessions 1 --nodes {nodes} --depth {depth} --warm-up 0 --time 1ms --rate 1");
+        let mut bench = Command::new(BINARY);
+        bench
+            .args(["bench", "--server", &relay.connect_string()])
+            .args(words.split(' '));
+        let counted = relay.run(bench.current_dir(server.directory()));
+
+        // Each znode is created and deleted, and each directory is also listed. Both passes go through all levels.
+        let requests = 2 * nodes + 3 * directories;
+        counted.expect_near_floor(floor(2 * (depth + 1), requests));
+    }
 }
 
 #[test]
