@@ -6,7 +6,7 @@ pub use crate::error::describe_code;
 pub use crate::handle::Attempts;
 pub use crate::injected_bug::InjectedClientBug;
 pub use crate::kinds::{StatAndKind, reported_kind};
-pub use crate::pages::Page;
+pub use crate::pages::{Page, short_first_page};
 pub use crate::pipeline::{Pipeline, WriteFailure, Written};
 pub use crate::servers::Servers;
 pub use crate::wrong_port::{Diagnosis, Port, diagnose};

@@ -33,7 +33,7 @@ pub struct Page {
 
 impl Page {
     /// Decodes the reply to a `getChildren` request for the first page of `path`, or for its whole list.
-    pub(crate) fn decode_first(record: &[u8], path: &str) -> Result<Page, ClientError> {
+    pub fn decode_first(record: &[u8], path: &str) -> Result<Page, ClientError> {
         let (response, trailer) = decode_start::<GetChildrenResponse<'_>>(record, path)?;
         Ok(Page::new(response.children, FROM_START, trailer))
     }
@@ -87,7 +87,7 @@ impl Client {
 }
 
 /// Returns the suffix with which a `getChildren` request asks for a short first page.
-pub(crate) fn short_first_page() -> Vec<u8> {
+pub fn short_first_page() -> Vec<u8> {
     encode(&ChildPage {
         after: FROM_START.into(),
         len_max: SHORT_PAGE_BYTES,

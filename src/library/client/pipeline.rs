@@ -128,12 +128,20 @@ impl<T> Pipeline<T> {
     /// # Cancel safety
     /// If the future is dropped, the request is not sent.
     pub async fn send(&mut self, request: &Request<'_>, tag: T) -> Result<(), ClientError> {
+        self.send_with(request, &[], tag).await
+    }
+
+    /// Like [`send`](Pipeline::send), and sends `suffix` after the request's record if the server can handle that.
+    ///
+    /// # Errors
+    /// Like `send`.
+    pub async fn send_with(&mut self, request: &Request<'_>, suffix: &[u8], tag: T) -> Result<(), ClientError> {
         assert!(self.has_room(), "the caller must check has_room before it sends");
         if self.window.is_empty() {
             self.connection = self.client.usable_connection().await?;
         }
 
-        let sent = self.submit(request).await;
+        let sent = self.submit(request, suffix).await;
         match &sent {
             Ok(sent) => {
                 self.bytes += sent.len;
@@ -190,13 +198,13 @@ impl<T> Pipeline<T> {
         self.is_stopped = self.window.back().is_some_and(|newest| newest.sent.is_err());
     }
 
-    async fn submit(&self, request: &Request<'_>) -> Result<SentRequest, WriteFailure> {
+    async fn submit(&self, request: &Request<'_>, suffix: &[u8]) -> Result<SentRequest, WriteFailure> {
         let mut ops = None;
         if let Request::Multi(multi) = request {
             check_paths(&multi.ops)?;
             ops = Some(multi.ops.len());
         }
-        match self.client.submit_on(self.connection, request).await {
+        match self.client.submit_on(self.connection, request, suffix).await {
             Ok((pending, len)) => Ok(SentRequest { pending, len, ops }),
             Err(Failure::Code(code)) => Err(WriteFailure::Refused { op: 0, code }),
             Err(Failure::ConnectionLoss | Failure::SessionLost) => Err(WriteFailure::NotSent),

@@ -11,6 +11,7 @@ use recipe::sequence::GAP_MAX;
 use tree::acl::perms;
 
 use crate::failure::CliError;
+use crate::progress::progress;
 use crate::records::{CopiedZnode, RecordWriter, UnwrittenZnode, WriteCounts, ZnodeKind};
 use crate::sequence::advance_all;
 use crate::session::{Cli, ZnodeLocation};
@@ -20,14 +21,6 @@ use crate::staged_acl::StagedAcls;
 pub(super) const BATCH_LEN: usize = 200;
 /// The total length of data at which a batch is written.
 const BATCH_BYTES: usize = 4 << 20;
-
-/// Creates a progress counter, which is visible only on a terminal.
-pub(super) fn progress(label: &'static str) -> ProgressBar {
-    let bar = ProgressBar::new_spinner();
-    bar.set_message(label);
-    bar.set_style(indicatif::ProgressStyle::with_template("{prefix}{msg} {pos}").expect("the template is valid"));
-    bar
-}
 
 /// Creates the missing ancestors of a node.
 pub(super) async fn create_ancestors(client: &Client, path: &str) -> Result<(), CliError> {

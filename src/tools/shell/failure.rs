@@ -219,6 +219,14 @@ impl CliError {
         }
     }
 
+    /// Like [`about`](CliError::about), for one of many writes. It also names the znode if the outcome is unknown.
+    pub(super) fn about_one_of_many(error: ClientError, path: &str) -> CliError {
+        match error {
+            ClientError::ConnectionLoss => format!("{}: {error}", one_line(path)).into(),
+            error => CliError::about(error, path),
+        }
+    }
+
     /// Appends a line that describes the state after the failure, and the next step.
     pub(super) fn followed_by(self, outcome: &str) -> CliError {
         CliError {

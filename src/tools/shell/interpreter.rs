@@ -4,25 +4,27 @@
 //! the meantime.
 //!
 //! Interactive input is read on a separate thread (`editor`), so that the session stays alive while the shell waits
-//! for the user. So is a script (`script`).
+//! for the user. So is a script (`script`), whose simple lines overlap (`script_run`).
 //!
-//! Invariant: after a signal, a script runs no further line.
+//! Invariant: after a signal, a script starts no further line.
 
 mod editor;
 mod history;
 mod interrupt;
 mod script;
+mod script_run;
+mod window;
 
 use std::io::{self, IsTerminal};
 
 use client::{ClientError, Events, State};
 use futures_channel::{mpsc, oneshot};
-use futures_lite::{Stream, StreamExt, future};
+use futures_lite::{StreamExt, future};
 use output::errln;
 use serde_json::json;
 use signal_hook::consts::SIGINT;
 
-use crate::failure::{CliError, FAILED, INTERRUPTED};
+use crate::failure::CliError;
 use crate::operations::dispatch;
 use crate::operations::watches::{event_json, event_text};
 use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
@@ -32,8 +34,8 @@ use crate::words::{TooManyWords, words};
 use editor::{Editor, EditorEvent};
 use history::History;
 pub use interrupt::final_signal;
-use script::ScriptLine;
 pub use script::fuzz_script;
+use script_run::ScriptRun;
 
 /// How long the first prompt waits for the connection, so that it can show CONNECTED.
 const FIRST_PROMPT_WAIT_MS: i64 = 20;
@@ -102,58 +104,8 @@ impl Shell {
     /// # Errors
     /// The thread that reads the input cannot be started.
     pub async fn script_from_stdin(&mut self) -> io::Result<u8> {
-        Ok(self.run_lines(script::stdin_lines()?).await)
-    }
-
-    async fn run_lines(&mut self, mut lines: impl Stream<Item = Result<ScriptLine, CliError>> + Unpin) -> u8 {
-        let mut first_failed_line = None;
-        loop {
-            let signalled = async {
-                next_signal(&mut self.signals).await;
-                Some(Err(CliError::interrupted()))
-            };
-            let line = match future::or(signalled, lines.next()).await {
-                Some(Ok(line)) => line,
-                Some(Err(error)) => {
-                    self.fail(&error);
-                    break;
-                }
-                None => break,
-            };
-
-            if self.run_line(&line.text).await != Next::Line {
-                break;
-            }
-            if self.failures > 0 {
-                first_failed_line.get_or_insert(line.number);
-                if self.on_failure == OnFailure::Stop {
-                    break;
-                }
-            }
-        }
-        self.cli.client.close().await;
-        match first_failed_line {
-            Some(number) if self.exit_code != INTERRUPTED => self.conclude_failed_script(number),
-            _ => self.exit_code,
-        }
-    }
-
-    /// Reports where a script has first failed, and returns its exit code.
-    fn conclude_failed_script(&self, line_number: u64) -> u8 {
-        match self.on_failure {
-            OnFailure::Continue => {
-                errln!(
-                    "{} of the script's commands failed, the first at line {line_number}",
-                    self.failures
-                );
-                FAILED
-            }
-            OnFailure::Stop => {
-                errln!("The script stopped at line {line_number}");
-                self.exit_code
-            }
-            OnFailure::Forget => self.exit_code,
-        }
+        let lines = script::stdin_lines()?;
+        Ok(ScriptRun::new(self).run(lines).await)
     }
 
     /// Runs an interactive shell on the terminal, and returns the exit code of the last command.

@@ -1,7 +1,7 @@
 //! What the commands of the shell do. `specs` lists them with their help texts, and this file dispatches them.
 //!
-//! zkCli's commands are in `nodes`, `access`, `quota`, `watches` and `ensemble`. The additional ones are in `listing`,
-//! `copying`, `moving`, `deleting`, `exporting`, `importing`, `difference`, `top` and `close_session`.
+//! zkCli's commands are in `simple`, `nodes`, `access`, `quota`, `watches` and `ensemble`. The additional ones are in
+//! `listing`, `copying`, `moving`, `deleting`, `exporting`, `importing`, `difference`, `top` and `close_session`.
 
 mod access;
 mod close_session;
@@ -15,6 +15,7 @@ mod listing;
 mod moving;
 mod nodes;
 mod quota;
+mod simple;
 mod specs;
 mod top;
 pub(crate) mod watches;
@@ -27,6 +28,7 @@ use crate::options::{OptionSpec, ParsedArgs, flag};
 use crate::reading::METADATA_LEN_MAX;
 use crate::session::Cli;
 use crate::staged_acl::StagedAcls;
+pub(crate) use simple::{Shown, SimpleCommand};
 pub use specs::{COMMANDS, CommandSpec};
 
 /// Every command accepts this option.
@@ -56,17 +58,10 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
         return Ok(());
     };
     let command = find(name)?;
-    let mut args = command.parse(rest)?;
-    // zkCli's old syntax has the version as an extra argument. `set` does not accept it, because there a final number
-    // may be part of an unquoted value.
-    if matches!(command.name, "delete" | "setAcl") && args.words.len() > *command.arg_count.end() {
-        args.take_trailing_version();
-    }
+    let args = command.checked_args(rest)?;
     if args.has("help") {
         return help(cli, Some(name));
     }
-    command.check_arg_count(&args)?;
-    command.check_len(rest, &args)?;
 
     match command.name {
         "addauth" => {
@@ -91,6 +86,14 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
     }
 }
 
+/// Returns the command in `words`, if it is valid and a script may send it before the earlier lines have their replies.
+pub(super) async fn overlapping_command(cli: &Cli, words: &[String]) -> Option<SimpleCommand> {
+    let (name, rest) = words.split_first()?;
+    let command = find(name).ok()?;
+    let args = command.checked_args(rest).ok()?;
+    SimpleCommand::overlapping(cli, command.name, args).await
+}
+
 /// Returns whether `words` is a command that ends with an option whose value is still to come.
 pub fn expects_value(words: &[String]) -> bool {
     let Some((name, rest)) = words.split_first() else {
@@ -103,6 +106,21 @@ pub fn expects_value(words: &[String]) -> bool {
 }
 
 impl CommandSpec {
+    /// Parses the words after the command's name, and checks their number and length unless they ask for help.
+    fn checked_args(&self, words: &[String]) -> Result<ParsedArgs, CliError> {
+        let mut args = self.parse(words)?;
+        // zkCli's old syntax has the version as an extra argument. `set` does not accept it, because there a final
+        // number may be part of an unquoted value.
+        if matches!(self.name, "delete" | "setAcl") && args.words.len() > *self.arg_count.end() {
+            args.take_trailing_version();
+        }
+        if !args.has("help") {
+            self.check_arg_count(&args)?;
+            self.check_len(words, &args)?;
+        }
+        Ok(args)
+    }
+
     /// Parses the words after the command's name.
     fn parse(&self, words: &[String]) -> Result<ParsedArgs, CliError> {
         // `-h` asks for help only if it is the sole argument. After a path, it is more likely to be meant as data.
@@ -144,17 +162,12 @@ impl CommandSpec {
 /// Runs a command that sends requests to the ensemble.
 async fn execute_remote(cli: &Cli, name: &str, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     match name {
-        "create" => nodes::create(cli, args).await,
-        "get" => nodes::get(cli, args).await,
-        "set" => nodes::set(cli, args).await,
-        "delete" => nodes::delete(cli, &args.words[0], args).await,
-        "stat" => nodes::stat(cli, args).await,
+        "setAcl" if args.has("R") => access::set_acls(cli, args).await,
+        "create" | "get" | "set" | "delete" | "stat" | "getAllChildrenNumber" | "sync" | "getAcl" | "setAcl" => {
+            simple::run(cli, name, args).await
+        }
         "ls" => nodes::ls(cli, args).await,
-        "getAllChildrenNumber" => nodes::all_children_number(cli, args).await,
         "getEphemerals" => nodes::ephemerals(cli, args).await,
-        "sync" => nodes::sync(cli, args).await,
-        "getAcl" => access::get_acl(cli, args).await,
-        "setAcl" => access::set_acl(cli, args).await,
         "whoami" => access::who_am_i(cli).await,
         "setquota" => quota::set(cli, args).await,
         "listquota" => quota::list(cli, args).await,

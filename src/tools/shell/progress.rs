@@ -16,7 +16,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 pub(crate) fn progress(label: &'static str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_message(label);
-    bar.set_style(indicatif::ProgressStyle::with_template("{msg} {pos}").expect("the template is valid"));
+    bar.set_style(indicatif::ProgressStyle::with_template("{prefix}{msg} {pos}").expect("the template is valid"));
     bar
 }
 

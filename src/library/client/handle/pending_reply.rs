@@ -46,13 +46,14 @@ impl Client {
         &self,
         connection: u64,
         request: &Request<'_>,
+        suffix: &[u8],
     ) -> Result<(PendingReply, usize), Failure> {
         let sent = self.submit_by(request, |session, request| {
             let is_connected = matches!(session.state, State::Connected { .. });
             if !is_connected || session.connection_count != connection {
                 return Some(Err(Failure::ConnectionLoss));
             }
-            let submitted = session.try_submit(request, &[])?;
+            let submitted = session.try_submit(request, suffix)?;
             let len = session.core.newest_len(submitted.0);
             Some(Ok((submitted, len)))
         });

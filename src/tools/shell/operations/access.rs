@@ -1,30 +1,30 @@
-//! Commands for ACLs and authentication: `getAcl`, `setAcl`, `addauth` and `whoami`.
+//! Commands for ACLs and authentication: `setAcl -R`, `addauth`, `whoami`, and the output of `getAcl`.
 
-use client::internal::decoded;
+use std::mem::take;
+
+use client::internal::{decoded, owned_acl};
 use output::stdout::print_json;
 use output::{errln, outln};
-use proto::record::{GetAclRequest, GetAclResponse, Request, SetAclRequest, SetAclResponse, WhoAmIResponse};
+use proto::record::{Acl, GetAclResponse, Request, SetAclResponse, WhoAmIResponse};
 use serde_json::json;
 use tree::acl::letters;
 
 use super::nodes::show_stat;
+use crate::copier::BATCH_LEN;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
-use crate::session::Cli;
+use crate::records::set_acl;
+use crate::session::{Cli, ZnodeLocation};
 use crate::show::{acl_text, one_line, parse_acl, stat_json, stat_text};
 use crate::walk::WalkDetail;
 
-/// Runs `getAcl`, which prints each entry on two lines, as zkCli does.
-pub(super) async fn get_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    let path = cli.path(typed_path)?.into();
-    let reply = cli.read(&Request::GetAcl(GetAclRequest { path }), typed_path).await?;
-    let response: GetAclResponse<'_> = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
+/// Prints the reply to `getAcl`, with each entry on two lines, as zkCli does.
+pub(super) fn show_acl(cli: &Cli, args: &ParsedArgs, response: &GetAclResponse<'_>) {
     if cli.as_json {
         let list: Vec<String> = response.acl.iter().map(acl_text).collect();
         let json = json!({ "acl": list, "stat": stat_json(&response.stat) });
         print_json(&json);
-        return Ok(());
+        return;
     }
 
     for acl in &response.acl {
@@ -36,49 +36,85 @@ pub(super) async fn get_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError
     if args.has("s") {
         outln!("{}", stat_text(&response.stat));
     }
+}
+
+/// Runs `setAcl -R`. It continues after a znode whose ACL it cannot set.
+pub(super) async fn set_acls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let mut change = AclChange {
+        cli,
+        acl: parse_owned_acl(&args.words[1])?,
+        version: args.version()?,
+        location: cli.resolve(&args.words[0])?,
+        shows_stat: args.has("s"),
+        batch: Vec::new(),
+        has_failed: false,
+    };
+
+    let _progress = cli.show_progress();
+    let mut walk = change.location.walk(WalkDetail::Names).await?;
+    let mut next = cli.next_node(&mut walk).await;
+    if next == Ok(None) {
+        return Err(change.location.missing());
+    }
+    while let Ok(Some(visit)) = next {
+        change.batch.push(visit.path);
+        if change.batch.len() == BATCH_LEN {
+            change.flush().await?;
+        }
+        next = cli.next_node(&mut walk).await;
+    }
+
+    // If the walk has failed, the znodes that it has reached still get the ACL.
+    change.flush().await?;
+    next?;
+    if change.has_failed {
+        return Err("the ACL of some znodes could not be set".into());
+    }
     Ok(())
 }
 
-/// Runs `setAcl`. With `-R`, it continues after a znode whose ACL it cannot set.
-pub(super) async fn set_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    let acl = parse_acl(&args.words[1])?;
-    let version = args.version()?;
-    let location = cli.resolve(typed_path)?;
+/// Parses the ACL in an argument, into entries that own their strings.
+pub(super) fn parse_owned_acl(text: &str) -> Result<Vec<Acl<'static>>, CliError> {
+    Ok(parse_acl(text)?.into_iter().map(owned_acl).collect())
+}
 
-    // Sets the ACL of the znode at a path relative to `location`. The empty path is `location` itself.
-    let set = async |relative: &str| -> Result<(), CliError> {
-        let request = Request::SetAcl(SetAclRequest {
-            path: Some(location.absolute(relative).into()),
-            acl: Some(acl.clone()),
-            version,
-        });
-        let reply = cli.request(&request, &location.name(relative)).await?;
-        if relative.is_empty() && args.has("s") {
-            let response: SetAclResponse = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
-            show_stat(cli, &response.stat);
-        }
-        Ok(())
-    };
+/// One `setAcl -R` in progress.
+struct AclChange<'c> {
+    cli: &'c Cli,
+    acl: Vec<Acl<'static>>,
+    version: i32,
+    location: ZnodeLocation,
+    /// Whether the new stat of the top znode is printed.
+    shows_stat: bool,
+    /// The relative paths of the znodes that are changed next.
+    batch: Vec<String>,
+    has_failed: bool,
+}
 
-    if !args.has("R") {
-        return set("").await;
-    }
+impl AclChange<'_> {
+    /// Sets the ACLs of the batch, and prints an error for each that fails.
+    async fn flush(&mut self) -> Result<(), CliError> {
+        let batch = take(&mut self.batch);
+        let request = |path: &String| set_acl(&self.location.absolute(path), self.acl.clone(), self.version);
+        let outcomes = self.cli.client.write_each(&batch, request).await;
 
-    let mut walk = location.walk(WalkDetail::Names).await?;
-    // The result stays "no such znode" unless the walk visits the root, whose relative path is empty.
-    let mut result = Err(location.missing());
-    while let Some(visit) = cli.next_node(&mut walk).await? {
-        match set(&visit.path).await {
-            Ok(()) if visit.path.is_empty() => result = Ok(()),
-            Ok(()) => {}
-            Err(error) => {
-                errln!("{}", error.text);
-                result = Err("the ACL of some znodes could not be set".into());
+        for (path, outcome) in batch.iter().zip(outcomes) {
+            let name = self.location.name(path);
+            match outcome {
+                Ok(written) if path.is_empty() && self.shows_stat => {
+                    let response = decoded::<SetAclResponse>(&written.reply.record, &name);
+                    show_stat(self.cli, &response.map_err(|error| CliError::about(error, &name))?.stat);
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    self.cli.progress.before_output();
+                    errln!("{}", CliError::about_one_of_many(error, &name).text);
+                    self.has_failed = true;
+                }
             }
         }
+        Ok(())
     }
-    result
 }
 
 /// Runs `addauth`. Sessions that are opened later, with other ensembles, use the same credentials.

@@ -3,10 +3,11 @@
 use client::ClientError;
 use client::path::is_reserved;
 use output::errln;
+use proto::record::{DeleteRequest, Request};
 use serde_json::json;
 use tree::code::Code;
 
-use super::nodes;
+use crate::copier::BATCH_LEN;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::progress::progress;
@@ -23,43 +24,67 @@ pub(super) async fn rm(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     if args.has("v") && (args.has("r") || args.words.len() > 1) {
         return Err("-v checks the version of a single node, and cannot be combined with -r or several paths".into());
     }
-    let paths = args
-        .words
-        .iter()
-        .map(|typed_path| cli.path(typed_path))
-        .collect::<Result<Vec<_>, _>>()?;
+    let resolve = |typed_path: &String| cli.resolve(typed_path);
+    let locations = args.words.iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
+
     let mut last_error: Option<CliError> = None;
-    for (path, typed_path) in paths.iter().zip(&args.words) {
-        let location = cli.local_location(path, typed_path);
-        match remove(cli, args, &location).await {
-            Err(error) if args.has("f") && error == location.missing() => {}
-            Err(error) => {
-                // The shell prints the error that is returned, so only the earlier ones are printed here.
-                if let Some(earlier) = last_error.replace(error) {
-                    errln!("{}", earlier.text);
-                }
-            }
-            Ok(()) => {}
+    let mut on_error = |error: CliError, location: &ZnodeLocation| {
+        let is_ignored = args.has("f") && error == location.missing();
+        // The shell prints the error that is returned, so only the earlier ones are printed here.
+        if !is_ignored && let Some(earlier) = last_error.replace(error) {
+            errln!("{}", earlier.text);
         }
+    };
+    if args.has("n") || args.has("r") {
+        for location in &locations {
+            if let Err(error) = remove_subtree(cli, args, location).await {
+                on_error(error, location);
+            }
+        }
+    } else {
+        delete_each(cli, &locations, args.version()?, on_error).await;
     }
     last_error.map_or(Ok(()), Err)
 }
 
-/// Deletes one path of `rm`, or with `-n` lists what would be deleted.
-async fn remove(cli: &Cli, args: &ParsedArgs, location: &ZnodeLocation) -> Result<(), CliError> {
+/// Deletes znodes without children, in this order.
+async fn delete_each(
+    cli: &Cli,
+    locations: &[ZnodeLocation],
+    version: i32,
+    mut on_error: impl FnMut(CliError, &ZnodeLocation),
+) {
+    let request = |location: &ZnodeLocation| {
+        let path = Some(location.absolute("").into());
+        Request::Delete(DeleteRequest { path, version })
+    };
+    let bar = progress("deleted");
+    for batch in locations.chunks(BATCH_LEN) {
+        let outcomes = cli.client.write_each(batch, request).await;
+        for (location, outcome) in batch.iter().zip(outcomes) {
+            if let Err(error) = outcome {
+                on_error(CliError::about_one_of_many(error, &location.name("")), location);
+            }
+        }
+        if locations.len() > BATCH_LEN {
+            bar.inc(batch.len() as u64);
+        }
+    }
+}
+
+/// Deletes one path of `rm -r`, or with `-n` lists what would be deleted.
+async fn remove_subtree(cli: &Cli, args: &ParsedArgs, location: &ZnodeLocation) -> Result<(), CliError> {
     if args.has("n") {
         let print = |name: &str| cli.print(name, || json!({ "path": name }));
         let extent = if args.has("r") { Extent::Subtree } else { Extent::Znode };
         let count = check_deletable(cli, location, extent, print).await?;
         errln!("{count} nodes would be deleted");
-    } else if args.has("r") {
+    } else {
         let count = delete_all(cli, location, BATCH_LEN_DEFAULT).await?;
         cli.report(
             format_args!("{count} nodes deleted"),
             || json!({ "path": location.name(""), "deleted": count }),
         );
-    } else {
-        nodes::delete(cli, &location.name(""), args).await?;
     }
     Ok(())
 }

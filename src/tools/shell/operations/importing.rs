@@ -11,9 +11,10 @@ use std::io::{BufWriter, Read, Seek, Write};
 use client::CreateMode;
 use client::path::parent;
 
-use crate::copier::{BATCH_LEN, Copier, progress};
+use crate::copier::{BATCH_LEN, Copier};
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
+use crate::progress::progress;
 use crate::reading::{command_stdin, in_background};
 use crate::records::{CopiedZnode, ExportedLine, ExportedLines, WriteCounts};
 use crate::session::{Cli, ZnodeLocation};

@@ -17,10 +17,11 @@ use futures_lite::future;
 use proto::record::{DeleteRequest, MultiOp, MultiRequest, Request, Stat};
 use tree::code::Code;
 
-use crate::copier::{BATCH_LEN, Copier, progress};
+use crate::copier::{BATCH_LEN, Copier};
 use crate::failure::{ATTEMPTS_MAX, CliError};
 use crate::options::ParsedArgs;
 use crate::overlap::{Overlap, overlap, relative};
+use crate::progress::progress;
 use crate::records::{CopiedZnode, warn_of_hidden_kinds};
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::acl_text;

@@ -1,158 +1,26 @@
-//! Commands on a single znode, such as `create`, `get`, `set`, `delete`, `ls` and `stat`, and `getEphemerals`.
+//! `ls` and `getEphemerals`, and the output of a znode's data and stat.
 
-use client::CreateMode;
 use client::internal::{Page, decoded};
 use output::stdout::{self, print_item, print_json};
 use output::terminal::{escape, json_line};
 use output::{errln, outln};
-use proto::record::{
-    Acl, Create2Response, CreateRequest, CreateResponse, CreateTtlRequest, DeleteRequest, GetAllChildrenNumberRequest,
-    GetAllChildrenNumberResponse, GetDataRequest, GetDataResponse, GetEphemeralsRequest, GetEphemeralsResponse,
-    Request, SetDataRequest, SetDataResponse, Stat,
-};
+use proto::record::{GetDataResponse, GetEphemeralsRequest, GetEphemeralsResponse, Request, Stat};
 use serde_json::json;
-use time_format::duration::millis;
 
-use crate::copier::create_ancestors;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
-use crate::reading::read_file;
-use crate::records::TTL_FLAGS;
 use crate::session::{Cli, data_json};
-use crate::show::{
-    SCREEN_BYTES, SCREEN_NAMES, base64, format_for_terminal, from_base64, hex_dump, one_line, parse_acl, stat_json,
-    stat_text,
-};
+use crate::show::{SCREEN_BYTES, SCREEN_NAMES, base64, format_for_terminal, hex_dump, one_line, stat_json, stat_text};
 use crate::walk::WalkDetail;
-
-/// The create flags of a sequential TTL znode.
-const SEQUENTIAL_TTL_FLAGS: i32 = 6;
-const DATA_TWICE: &str = "too many arguments: give the data either as an argument or with -f";
 
 /// Prints a stat with one field per line, or as JSON.
 pub(super) fn show_stat(cli: &Cli, stat: &Stat) {
     cli.print_text(stat_text(stat), || stat_json(stat));
 }
 
-/// The data for `create` or `set`, and the words that follow it.
-struct DataArgument<'a> {
-    data: Option<Vec<u8>>,
-    rest: &'a [String],
-}
-
-/// Reads the data for `create` or `set` from the file of `-f`, or else from the word after the path.
-async fn data_argument(args: &ParsedArgs) -> Result<DataArgument<'_>, CliError> {
-    let after_path = &args.words[1..];
-    if let Some(name) = args.value("f").or(args.value("file")) {
-        let data = read_file(name).await?;
-        return Ok(DataArgument {
-            data: Some(data),
-            rest: after_path,
-        });
-    }
-    match after_path {
-        [data, rest @ ..] => Ok(DataArgument {
-            data: Some(data.clone().into_bytes()),
-            rest,
-        }),
-        [] => Ok(DataArgument { data: None, rest: &[] }),
-    }
-}
-
-/// The kind of znode that the options of `create` select.
-#[derive(Clone, Copy)]
-enum NewZnode {
-    Plain(CreateMode),
-    Container,
-    Ttl { flags: i32, ttl_ms: i64 },
-}
-
-impl NewZnode {
-    fn from_options(args: &ParsedArgs) -> Result<NewZnode, CliError> {
-        let is_ephemeral = args.has("e");
-        let is_sequential = args.has("s");
-        let is_container = args.has("c");
-        let ttl_ms = args.duration_ms("t", millis)?;
-
-        let is_invalid_container = is_container && (is_ephemeral || is_sequential);
-        let is_invalid_ttl = ttl_ms.is_some() && (is_ephemeral || is_container);
-        if is_invalid_container || is_invalid_ttl {
-            return Err("-c cannot be combined with -s, -e or -t, and -t cannot be combined with -e".into());
-        }
-
-        if let Some(ttl_ms) = ttl_ms {
-            let flags = if is_sequential { SEQUENTIAL_TTL_FLAGS } else { TTL_FLAGS };
-            return Ok(NewZnode::Ttl { flags, ttl_ms });
-        }
-        if is_container {
-            return Ok(NewZnode::Container);
-        }
-
-        let mode = match (is_ephemeral, is_sequential) {
-            (false, false) => CreateMode::Persistent,
-            (false, true) => CreateMode::PersistentSequential,
-            (true, false) => CreateMode::Ephemeral,
-            (true, true) => CreateMode::EphemeralSequential,
-        };
-        Ok(NewZnode::Plain(mode))
-    }
-
-    fn request<'a>(self, path: &'a str, data: Option<&'a [u8]>, acl: Vec<Acl<'a>>) -> Request<'a> {
-        let path = Some(path.into());
-        let acl = Some(acl);
-        match self {
-            NewZnode::Plain(mode) => {
-                let flags = mode as i32;
-                Request::Create(CreateRequest { path, data, acl, flags })
-            }
-            NewZnode::Container => {
-                let flags = CreateMode::Container as i32;
-                Request::CreateContainer(CreateRequest { path, data, acl, flags })
-            }
-            NewZnode::Ttl { flags, ttl_ms } => Request::CreateTtl(CreateTtlRequest {
-                path,
-                data,
-                acl,
-                flags,
-                ttl_ms,
-            }),
-        }
-    }
-}
-
-/// Runs `create`, and reports the path of the new znode, which includes any sequence number.
-pub(super) async fn create(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    let kind = NewZnode::from_options(args)?;
-    let path = cli.path(typed_path)?;
-    let DataArgument { data, rest } = data_argument(args).await?;
-    let acl = match rest {
-        [] => vec![Acl::open()],
-        [acl] => parse_acl(acl)?,
-        _ => return Err(DATA_TWICE.into()),
-    };
-
-    if args.has("p") {
-        create_ancestors(&cli.client, &path).await?;
-    }
-    let request = kind.request(&path, data.as_deref(), acl);
-    let data_len = data.as_ref().map_or(0, Vec::len);
-    let reply = cli.write(&request, typed_path, data_len).await?;
-
-    let created = if matches!(kind, NewZnode::Plain(_)) {
-        decoded::<CreateResponse<'_>>(&reply.record, typed_path).map(|response| response.path)
-    } else {
-        decoded::<Create2Response<'_>>(&reply.record, typed_path).map(|response| response.path)
-    };
-    let created = created.map_err(|error| cli.map_error(error))?;
-    let created = cli.strip_chroot(&created);
-    cli.report(format_args!("Created {created}"), || json!({ "created": created }));
-    Ok(())
-}
-
 /// Returns whether a read should set a watch: with `-w`, or in zkCli's deprecated form, as in `get /a true`. There,
 /// even `false` sets a watch.
-fn wants_watch(args: &ParsedArgs) -> Result<bool, CliError> {
+pub(super) fn wants_watch(args: &ParsedArgs) -> Result<bool, CliError> {
     match args.words.get(1).map(String::as_str) {
         None => Ok(args.has("w")),
         Some("true" | "false" | "watch" | "1" | "0") => Ok(true),
@@ -160,20 +28,9 @@ fn wants_watch(args: &ParsedArgs) -> Result<bool, CliError> {
     }
 }
 
-/// Runs `get`, which prints a znode's data. On a terminal, it is escaped.
-pub(super) async fn get(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+/// Prints the reply to `get`. On a terminal, the data is escaped.
+pub(super) fn show_data(cli: &Cli, args: &ParsedArgs, response: &GetDataResponse<'_>) -> Result<(), CliError> {
     let typed_path = &args.words[0];
-    let watch = wants_watch(args)?;
-    if args.has("n") && args.has("s") {
-        return Err("-n prints only the data, and cannot be combined with -s".into());
-    }
-
-    let request = Request::GetData(GetDataRequest {
-        path: cli.path(typed_path)?.into(),
-        watch,
-    });
-    let reply = cli.read(&request, typed_path).await?;
-    let response: GetDataResponse<'_> = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let (key, data) = data_json(response.data);
         let json = json!({ "path": typed_path, key: data, "stat": stat_json(&response.stat) });
@@ -217,65 +74,6 @@ fn print_data(cli: &Cli, args: &ParsedArgs, data: Option<&[u8]>) -> Result<(), C
     Ok(())
 }
 
-/// Runs `set`, which replaces a znode's data. It prints the new stat only with `-s` or `--json`.
-pub(super) async fn set(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    let version = args.version()?;
-    let path = Some(cli.path(typed_path)?.into());
-    let DataArgument { data, rest } = data_argument(args).await?;
-    let Some(mut data) = data else {
-        return Err("set needs data: give it after the path, or name a file with -f".into());
-    };
-    if !rest.is_empty() {
-        return Err(DATA_TWICE.into());
-    }
-    if args.has("b") {
-        // base64(1) wraps its output.
-        data.retain(|byte| !byte.is_ascii_whitespace());
-        data = str::from_utf8(&data)
-            .ok()
-            .and_then(from_base64)
-            .ok_or("the data is not valid base64")?;
-    }
-
-    let request = Request::SetData(SetDataRequest {
-        path,
-        data: Some(&data),
-        version,
-    });
-    let reply = cli.write(&request, typed_path, data.len()).await?;
-    if args.has("s") || cli.as_json {
-        let response: SetDataResponse = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
-        show_stat(cli, &response.stat);
-    }
-    Ok(())
-}
-
-/// Deletes the znode at `typed_path`, which must have no children, and the version of `-v` if that is given.
-pub(super) async fn delete(cli: &Cli, typed_path: &str, args: &ParsedArgs) -> Result<(), CliError> {
-    let version = args.version()?;
-    let path = Some(cli.path(typed_path)?.into());
-    let request = Request::Delete(DeleteRequest { path, version });
-    cli.request(&request, typed_path).await?;
-    Ok(())
-}
-
-/// Runs `stat`, which prints a znode's metadata.
-pub(super) async fn stat(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    let path = cli.path(typed_path)?;
-    let watch = wants_watch(args)?;
-
-    let found = cli
-        .client
-        .exists(&path, watch)
-        .await
-        .map_err(|error| cli.map_error(error))?;
-    let stat = found.ok_or_else(|| CliError::no_node(typed_path))?;
-    show_stat(cli, &stat);
-    Ok(())
-}
-
 /// Runs `ls`, which prints a znode's children, or with `-R` the paths of its whole subtree.
 pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
@@ -306,7 +104,7 @@ pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
 
 /// Prints `names` in brackets, as Java prints a list. `count` is the length of the whole list, of which `names` may be
 /// only the first page. The interactive shell truncates a long list, and a notice reports `count`.
-fn show_names(cli: &Cli, names: &[String], count: usize) {
+pub(super) fn show_names(cli: &Cli, names: &[String], count: usize) {
     let visible_len = if cli.shortens_output {
         names.len().min(SCREEN_NAMES)
     } else {
@@ -378,19 +176,6 @@ async fn ls_all(cli: &Cli, typed_path: &str, watch: bool) -> Result<(), CliError
     Ok(())
 }
 
-/// Runs `getAllChildrenNumber`, which prints the number of a znode's descendants.
-pub(super) async fn all_children_number(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    let request = Request::GetAllChildrenNumber(GetAllChildrenNumberRequest {
-        path: cli.path(typed_path)?.into(),
-    });
-    let reply = cli.read(&request, typed_path).await?;
-    let response: GetAllChildrenNumberResponse =
-        decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
-    outln!("{}", response.total_number);
-    Ok(())
-}
-
 /// Runs `getEphemerals`, which lists the session's ephemeral znodes whose paths start with a prefix.
 pub(super) async fn ephemerals(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = args.path_or_root(0);
@@ -407,16 +192,5 @@ pub(super) async fn ephemerals(cli: &Cli, args: &ParsedArgs) -> Result<(), CliEr
         .collect();
     names.sort_unstable();
     show_names(cli, &names, names.len());
-    Ok(())
-}
-
-/// Runs `sync`, which waits until the server has caught up with its leader.
-pub(super) async fn sync(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    cli.client
-        .sync(&cli.path(typed_path)?)
-        .await
-        .map_err(|error| cli.map_error(error))?;
-    cli.print("Sync is OK", || json!({ "synced": typed_path }));
     Ok(())
 }
