@@ -3,7 +3,7 @@
 //!
 //! `interpreter` reads lines, `words` splits them, `options` parses the arguments, and `operations` runs them. Operations
 //! share the state in `session`, format their output with `show` and `table`, report errors with `failure`, and
-//! traverse subtrees with `walk`. `reading` reads their files.
+//! show their `progress`. `reading` reads their files.
 //!
 //! `cp`, `mv`, `export` and `import` use `records` to carry znodes between trees, `copier` to write them (with
 //! `sequence` and `staged_acl`), and `overlap` to detect that a source and a target are the same znodes.
@@ -27,6 +27,5 @@ pub mod session;
 pub mod show;
 mod staged_acl;
 pub mod table;
-pub mod walk;
 mod watch_flag;
 mod words;

@@ -12,6 +12,7 @@ mod writing;
 use std::fmt;
 
 use client::CreateMode;
+use client::internal::walk::{Visit, Walk};
 use output::errln;
 use proto::record::{Acl, CreateRequest, CreateTtlRequest, MultiOp};
 use tree::owner::Owner;
@@ -19,7 +20,6 @@ use tree::owner::Owner;
 use crate::failure::CliError;
 use crate::sequence::next_sequence;
 use crate::session::ZnodeLocation;
-use crate::walk::{Visit, Walk};
 pub(super) use file::{ExportedLines, ReadError};
 pub(super) use json::ExportedLine;
 pub use json::{RecordError, fuzz_exported};

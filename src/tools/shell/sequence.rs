@@ -4,12 +4,12 @@
 //! children that still exist, so it would use numbers again, and the order of a queue or the offsets of a topic would
 //! be wrong.
 
+use client::internal::walk::Visit;
 use recipe::ephemerals::sequence_number;
 use recipe::sequence::{self, next_number};
 
 use crate::failure::CliError;
 use crate::session::ZnodeLocation;
-use crate::walk::Visit;
 
 /// Returns the number that the znode's next sequential child would get, if a copy must preserve it. That is the case if
 /// the znode has, or may have, sequential children, or if it stores a topic's messages. Returns `None` otherwise.

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 
 use client::connect_string::ConnectString;
 use client::internal::sockets::{self, Sessions};
+use client::internal::walk::{Visit, Walk, WalkDetail, WalkStep};
 use client::internal::{Reply, SessionConfig};
 use client::{Client, ClientError, State, Znode};
 use futures_lite::future;
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 use crate::failure::CliError;
 use crate::progress::{Counting, ReadProgress};
 use crate::show::{base64, one_line};
-use crate::walk::{Visit, Walk, WalkDetail, WalkStep};
 use crate::watch_flag::NO_WATCH;
 
 /// How long a command waits for an ensemble that does not respond.
@@ -83,9 +83,9 @@ impl ZnodeLocation {
         if path.is_empty() { "/".to_owned() } else { path }
     }
 
-    /// Starts a walk of the subtree. It is empty if the node does not exist.
-    pub(super) async fn walk(&self, detail: WalkDetail) -> Result<Walk, CliError> {
-        Ok(Walk::new(&self.client, &self.path, detail))
+    /// Prepares a walk of the subtree. It is empty if the node does not exist.
+    pub(super) fn walk(&self, detail: WalkDetail) -> Walk {
+        Walk::new(&self.client, &self.path, detail)
     }
 
     /// Returns the next znode of a walk of this subtree, or `None` at its end.

@@ -7,7 +7,7 @@
 //! Invariant: the password exists only in this process. Entries that a killed command leaves behind grant nothing.
 
 use client::ClientError;
-use client::internal::{decoded, sockets};
+use client::internal::{decoded, owned_acl, sockets};
 use futures_lite::future;
 use proto::record::{Acl, GetAclRequest, GetAclResponse, Request, WhoAmIResponse};
 use sha1::Digest as _;
@@ -18,7 +18,6 @@ use crate::failure::{ATTEMPTS_MAX, CliError, INTERRUPTED};
 use crate::records::{STAGING_USER, ZnodeRecord, is_hidden, is_staged, set_acl};
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::base64;
-use crate::walk::owned_acl;
 
 /// Number of ACLs that are set in one batch. They fill the window of a pipeline.
 const BATCH_LEN: usize = 200;

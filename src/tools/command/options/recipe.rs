@@ -3,9 +3,9 @@
 use std::ops::Deref;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use client::internal::owned_acl;
 use proto::record::Acl;
 use shell::show::{AclError, parse_acl};
-use shell::walk::owned_acl;
 use tree::path::BrokenRule;
 
 use super::client::ClientArguments;

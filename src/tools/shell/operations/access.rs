@@ -2,6 +2,7 @@
 
 use std::mem::take;
 
+use client::internal::walk::WalkDetail;
 use client::internal::{decoded, owned_acl};
 use output::stdout::print_json;
 use output::{errln, outln};
@@ -16,7 +17,6 @@ use crate::options::ParsedArgs;
 use crate::records::set_acl;
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::{acl_text, one_line, parse_acl, stat_json, stat_text};
-use crate::walk::WalkDetail;
 
 /// Prints the reply to `getAcl`, with each entry on two lines, as zkCli does.
 pub(super) fn show_acl(cli: &Cli, args: &ParsedArgs, response: &GetAclResponse<'_>) {
@@ -51,7 +51,7 @@ pub(super) async fn set_acls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliErro
     };
 
     let _progress = cli.show_progress();
-    let mut walk = change.location.walk(WalkDetail::Names).await?;
+    let mut walk = change.location.walk(WalkDetail::Names);
     let mut next = cli.next_node(&mut walk).await;
     if next == Ok(None) {
         return Err(change.location.missing());

@@ -1,5 +1,6 @@
 //! `cp`: copies a znode or a subtree, within an ensemble or to another one.
 
+use client::internal::walk::WalkDetail;
 use output::errln;
 
 use crate::copier::Copier;
@@ -9,7 +10,6 @@ use crate::overlap::{Overlap, overlap, relative};
 use crate::records::{CopiedZnode, WriteCounts, warn_of_hidden_kinds};
 use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
-use crate::walk::WalkDetail;
 
 /// Runs `cp`, and reports how many znodes it has written.
 pub(super) async fn cp(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
@@ -48,7 +48,7 @@ async fn copy(
     };
 
     from.sync().await?;
-    let mut walk = from.walk(WalkDetail::All).await?;
+    let mut walk = from.walk(WalkDetail::All);
     let root = from.next_node(&mut walk).await?.ok_or_else(|| from.missing())?;
     if !is_recursive && !root.children.is_empty() {
         return Err(format!("{source} has children: use -r to copy them too").into());

@@ -1,6 +1,7 @@
 //! Deletes znodes and whole subtrees: `rm` and `deleteall`.
 
 use client::ClientError;
+use client::internal::walk::WalkDetail;
 use client::path::is_reserved;
 use output::errln;
 use proto::record::{DeleteRequest, Request};
@@ -12,7 +13,6 @@ use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::progress::progress;
 use crate::session::{Cli, ZnodeLocation};
-use crate::walk::WalkDetail;
 
 /// The default number of znodes that are deleted in one transaction.
 const BATCH_LEN_DEFAULT: usize = 100;
@@ -126,7 +126,7 @@ async fn check_deletable(
     }
 
     let _progress = cli.show_progress();
-    let mut walk = location.walk(WalkDetail::Names).await?;
+    let mut walk = location.walk(WalkDetail::Names);
     let mut count = 0;
     while let Some(visit) = location.next_node(&mut walk).await? {
         if extent == Extent::Znode && !visit.children.is_empty() {

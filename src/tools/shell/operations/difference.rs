@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use client::internal::walk::{Visit, Walk, WalkDetail, order};
 use futures_lite::future;
 use serde_json::json;
 
@@ -9,7 +10,6 @@ use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::acl_text;
-use crate::walk::{Visit, Walk, WalkDetail, order};
 
 /// The traversal of one of the two subtrees.
 struct DiffSide<'p> {
@@ -21,7 +21,7 @@ struct DiffSide<'p> {
 impl<'p> DiffSide<'p> {
     async fn new(location: &'p ZnodeLocation) -> Result<DiffSide<'p>, CliError> {
         let mut side = DiffSide {
-            walk: location.walk(WalkDetail::All).await?,
+            walk: location.walk(WalkDetail::All),
             location,
             next: None,
         };

@@ -9,6 +9,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, IsTerminal, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 
+use client::internal::walk::{WalkDetail, order};
 use indicatif::ProgressBar;
 use output::errln;
 use output::stdout::{is_output_lost, print_json};
@@ -19,7 +20,6 @@ use crate::options::ParsedArgs;
 use crate::progress::progress;
 use crate::records::{CopiedZnode, ExportedLine, ExportedLines, ReadError, warn_of_hidden_kinds};
 use crate::session::Cli;
-use crate::walk::{WalkDetail, order};
 
 /// The start of every line that `export` writes.
 const LINE_START: &[u8] = br#"{"acl":["#;
@@ -58,7 +58,7 @@ pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
         return Err("-c resumes an export to a file: name the file".into());
     }
     let location = cli.resolve(&args.words[0])?;
-    let mut walk = location.walk(WalkDetail::All).await?;
+    let mut walk = location.walk(WalkDetail::All);
     let root = cli.next_node(&mut walk).await?.ok_or_else(|| location.missing())?;
 
     let Some(mut export) = open(args)? else {

@@ -1,5 +1,6 @@
 //! Commands that list and search subtrees: `tree`, `du`, `find` and `grep`.
 
+use client::internal::walk::{Visit, WalkDetail, WalkStep};
 use output::outln;
 use regex::Regex;
 use regex::bytes::RegexBuilder;
@@ -10,7 +11,6 @@ use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::session::Cli;
 use crate::show::{SCREEN_NAMES, one_line};
-use crate::walk::{Visit, WalkDetail, WalkStep};
 
 /// How many children of each znode `tree` shows in the interactive shell.
 const SCREEN_CHILDREN: usize = 100;
@@ -50,11 +50,7 @@ pub(super) async fn tree(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     };
     let location = cli.existing(typed_path).await?;
     let _progress = cli.show_progress();
-    let mut walk = location
-        .walk(WalkDetail::Stat)
-        .await?
-        .at_most(children_max)
-        .down_to(depth_max);
+    let mut walk = location.walk(WalkDetail::Stat).at_most(children_max).down_to(depth_max);
 
     // For each ancestor of the current znode, the number of children that are not printed.
     let mut left_out = Vec::new();
@@ -108,7 +104,7 @@ pub(super) async fn du(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let depth_max: usize = args.number("d")?.unwrap_or(1);
     let location = cli.existing(typed_path).await?;
     let _progress = cli.show_progress();
-    let mut walk = location.walk(WalkDetail::Stat).await?;
+    let mut walk = location.walk(WalkDetail::Stat);
     // The totals so far for each ancestor of the current znode.
     let mut sums: Vec<Usage> = Vec::new();
     if !cli.as_json {
@@ -173,7 +169,7 @@ pub(super) async fn find(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let pattern = args.value("name").map(glob).transpose()?;
     let location = cli.existing(typed_path).await?;
     let _progress = cli.show_progress();
-    let mut walk = location.walk(WalkDetail::Stat).await?;
+    let mut walk = location.walk(WalkDetail::Stat);
     while let Some(visit) = cli.next_node(&mut walk).await? {
         let stat = &visit.stat;
         let path = location.name(&visit.path);
@@ -198,7 +194,7 @@ pub(super) async fn grep(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         .map_err(CliError::new)?;
     let location = cli.existing(typed_path).await?;
     let _progress = cli.show_progress();
-    let mut walk = location.walk(WalkDetail::Data).await?;
+    let mut walk = location.walk(WalkDetail::Data);
     let mut has_found = false;
     while let Some(visit) = cli.next_node(&mut walk).await? {
         let data = visit.data.as_deref().unwrap_or_default();

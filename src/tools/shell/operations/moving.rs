@@ -10,6 +10,7 @@
 //!
 //! The path and the `Stat` of every znode are kept in memory, but not its data.
 
+use client::internal::walk::{Walk, WalkDetail};
 use client::internal::{MultiError, Pipeline, WriteFailure};
 use client::path::parent;
 use client::{ClientError, CreateMode};
@@ -26,7 +27,6 @@ use crate::records::{CopiedZnode, warn_of_hidden_kinds};
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::acl_text;
 use crate::staged_acl::StagedAcls;
-use crate::walk::{Walk, WalkDetail};
 use crate::watch_flag::NO_WATCH;
 
 /// Number of znodes that are deleted in one transaction.
@@ -135,7 +135,7 @@ async fn check_movable(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<(), C
 impl<'p> MoveSource<'p> {
     async fn open(location: &'p ZnodeLocation) -> Result<MoveSource<'p>, CliError> {
         location.sync().await?;
-        let walk = location.walk(WalkDetail::All).await?;
+        let walk = location.walk(WalkDetail::All);
         Ok(MoveSource {
             location,
             walk,

@@ -1,5 +1,6 @@
 //! `ls` and `getEphemerals`, and the output of a znode's data and stat.
 
+use client::internal::walk::WalkDetail;
 use client::internal::{Page, decoded};
 use output::stdout::{self, print_item, print_json};
 use output::terminal::{escape, json_line};
@@ -11,7 +12,6 @@ use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::session::{Cli, data_json};
 use crate::show::{SCREEN_BYTES, SCREEN_NAMES, base64, format_for_terminal, hex_dump, one_line, stat_json, stat_text};
-use crate::walk::WalkDetail;
 
 /// Prints a stat with one field per line, or as JSON.
 pub(super) fn show_stat(cli: &Cli, stat: &Stat) {
@@ -148,7 +148,7 @@ async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliErro
 async fn ls_all(cli: &Cli, typed_path: &str, watch: bool) -> Result<(), CliError> {
     let location = cli.resolve(typed_path)?;
     let _progress = cli.show_progress();
-    let mut walk = location.walk(WalkDetail::Names).await?;
+    let mut walk = location.walk(WalkDetail::Names);
     if watch {
         walk = walk.watching();
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use client::CreateMode;
 use client::internal::Failure;
+use client::internal::walk::{Walk, WalkDetail};
 use client::path::parent;
 use output::errln;
 use proto::record::{Acl, CreateRequest, Request};
@@ -14,7 +15,6 @@ use tree::quota::{LIMITS, QuotaText, ROOT, STATS};
 use crate::failure::CliError;
 use crate::options::{ANY_VERSION, ParsedArgs};
 use crate::session::Cli;
-use crate::walk::{Walk, WalkDetail};
 
 /// The options that select a limit.
 const LIMIT_OPTIONS: [&str; 4] = ["n", "b", "N", "B"];

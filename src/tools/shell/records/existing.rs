@@ -2,7 +2,7 @@
 //!
 //! Data is read only if it has the length of the record's, so the values in the target cannot exceed a batch's memory.
 
-use client::internal::{Reply, StatAndKind, decoded};
+use client::internal::{Reply, StatAndKind, decoded, owned_acl, reported_kind};
 use client::{Client, ClientError};
 use futures_lite::future;
 use proto::record::{Acl, GetAclRequest, GetAclResponse, GetDataRequest, GetDataResponse, Request, Stat};
@@ -10,7 +10,6 @@ use tree::acl::perms;
 use tree::code::Code;
 
 use super::{ZnodeKind, is_staged};
-use crate::walk::{owned_acl, reported_kind};
 use crate::watch_flag::NO_WATCH;
 
 /// The result of a read. It is `None` if the znode does not exist.

@@ -5,6 +5,7 @@
 
 use std::{fmt, iter};
 
+use client::internal::owned_acl;
 use proto::record::Acl;
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::{Map, Value, json};
@@ -15,7 +16,6 @@ use super::{CopiedZnode, ZnodeKind, ZnodeRecord};
 use crate::reading::METADATA_LEN_MAX;
 use crate::session::data_json;
 use crate::show::{AclError, acl_text, from_base64, parse_acl, parse_acl_entry};
-use crate::walk::owned_acl;
 
 /// The keys of a line in an exported file.
 const KEYS: [&str; 9] = [
