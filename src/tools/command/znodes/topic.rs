@@ -183,7 +183,7 @@ fn show_offsets(offsets: &[Option<i64>]) {
         0 => {}
         1 => errln!("the message was published, but its offset is unknown because the connection was lost"),
         count => {
-            errln!("{count} messages were published, but their offsets are unknown because the connection was lost")
+            errln!("{count} messages were published, but their offsets are unknown because the connection was lost");
         }
     }
 }
