@@ -246,7 +246,7 @@ impl Client {
                     // The next pipeline begins with the first request that this one has not sent.
                     Ok(None | Some(((), Err(WriteFailure::NotSent)))) => break,
                     Ok(Some(((), outcome))) => {
-                        outcomes.push(outcome.map_err(|failure| failure.to_error(self, NO_PATH)))
+                        outcomes.push(outcome.map_err(|failure| failure.to_error(self, NO_PATH)));
                     }
                     Err(error) => outcomes.push(Err(error)),
                 }

@@ -7,10 +7,12 @@ mod exports;
 mod java_settings;
 mod keeper;
 mod kinds;
+mod overlapping_lines;
 mod protected;
 mod scripts;
 mod terminal;
 mod walks;
+mod writes;
 
 use std::fs::{self, File};
 use std::io::{Read, Write};

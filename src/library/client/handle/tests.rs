@@ -1,5 +1,7 @@
 //! Timeouts and retries, on a clock that the tests advance.
 
+mod pipeline;
+
 use std::pin::{Pin, pin};
 
 use proto::record::ConnectResponse;
@@ -16,13 +18,18 @@ const DAY_MS: i64 = 86_400_000;
 
 /// Returns a client without a connection, and with room for one request.
 fn disconnected() -> Client {
+    with_room_for(1)
+}
+
+/// Returns a client without a connection.
+fn with_room_for(requests_max: usize) -> Client {
     let server = Address {
         host: "a".into(),
         port: 1,
     };
     let servers = Servers::new(vec![server], Policy::Random, 0);
     let config = SessionConfig {
-        requests_max: 1,
+        requests_max,
         ..SessionConfig::with_timeout(60_000)
     };
     let options = ClientOptions {

@@ -205,7 +205,7 @@ impl Batch<'_> {
                 (Purpose::Step(step), Err(failure)) if step.accepts(failure) && !has_failed => pipeline.resume(),
                 (_, Err(_)) => has_failed = true,
                 (Purpose::SkipTo(number), Ok(())) => {
-                    self.bar.set_prefix(format!("skipped {number} sequence numbers; "))
+                    self.bar.set_prefix(format!("skipped {number} sequence numbers; "));
                 }
                 (Purpose::Step(_), Ok(())) => {}
             }

@@ -27,9 +27,10 @@ const KAFKA: Shape = Shape::Kafka { topics: 100 };
 /// Longer than a command reads before it shows its progress.
 const SILENCE: Duration = Duration::from_millis(1_100);
 
-fn cli_at(address: &str, line: &str) -> Command {
+/// Returns `ringkeeper cli` for this address, with the words of `line`.
+pub(super) fn cli_at(address: &str, line: &str) -> Command {
     let mut command = Command::new(binary());
-    command.args(["cli", "--server", address]).args(line.split(' '));
+    command.args(["cli", "--server", address]).args(line.split_whitespace());
     command
 }
 
