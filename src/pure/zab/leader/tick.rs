@@ -124,12 +124,18 @@ impl Leader {
         self.deadline
     }
 
-    /// Sends the pings that are due.
+    /// Sends the pings that are due. All Ringkeeper learners get theirs together, so that this leader wakes up only once.
     fn ping(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         let last = history.last();
+        let may_ping = |handler: &LearnerHandler| handler.takes_pings() && !handler.owes_reply(&self.limits, now);
+        let is_heartbeat_due = self
+            .handlers
+            .values()
+            .any(|handler| handler.is_ringkeeper && now >= handler.ping_at && may_ping(handler));
+
         for (link, handler) in &mut self.handlers {
-            let is_due = now >= handler.ping_at && handler.takes_pings() && !handler.owes_reply(&self.limits, now);
-            if !is_due {
+            let is_due = now >= handler.ping_at || (handler.is_ringkeeper && is_heartbeat_due);
+            if !is_due || !may_ping(handler) {
                 continue;
             }
 
