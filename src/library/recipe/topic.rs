@@ -41,8 +41,8 @@ pub use subscription::Subscription;
 const PRUNE_EVERY: u64 = 64;
 /// The most messages in one transaction.
 const BATCH_LEN_MAX: usize = 500;
-/// The most bytes in a transaction of several messages, far below the default `jute.maxbuffer`.
-const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The most bytes in a transaction of several messages, which is half of the default `jute.maxbuffer`.
+const BATCH_BYTES_MAX: usize = 512 << 10;
 /// The encoded size of a create with a usual ACL, without its path and data.
 const CREATE_BYTES: usize = 100;
 /// The number by which the length of a rejected transaction is divided.
@@ -203,7 +203,7 @@ impl Topic {
                 Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
                     creator.ensure(&self.messages_path(), CreateMode::Persistent).await?;
                 }
-                // Fewer messages may be accepted, for example within a quota.
+                // The messages before the rejected one must be published, so try fewer.
                 Err(OnceError::Refused { code, .. }) if count > 1 => {
                     count = count.div_ceil(SHRINK_DIVISOR);
                     if code == REQUEST_TOO_LARGE {

@@ -24,6 +24,15 @@ const STDIN: &str = "-";
 /// The exit code if sending fails. `--lines` runs as a [`Job`], but exits with the same code as other input.
 const SEND_FAILED: u8 = 1;
 
+/// How `--lines` groups the lines that it sends.
+#[derive(Clone, Copy)]
+pub(crate) struct Batching {
+    /// The most lines in a batch.
+    pub len_max: usize,
+    /// While one batch is sent, the next grows until it has this many bytes. With 0, it is what one read has returned.
+    pub ahead_bytes: usize,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct Input {
     /// Data to send, one item per argument. By default, all of standard input is sent as one item.
@@ -39,18 +48,18 @@ pub(crate) struct Input {
 
 impl Input {
     /// Passes the items to `send`, together with the state that `open` creates, and returns the exit code. With
-    /// `--lines`, each call gets up to `batch_len_max` items. Otherwise, one call gets all of them. The last argument
+    /// `--lines`, each call gets one batch of `batching`. Otherwise, one call gets all of them. The last argument
     /// of `send` is a counter, to which it must add the number of items that it has stored, even if it fails
     /// afterwards.
     pub(crate) fn send<S>(
         &self,
         arguments: &ClientArguments,
-        batch_len_max: usize,
+        batching: Batching,
         open: impl FnOnce(&Client) -> S,
         send: impl AsyncFn(&mut S, &[Vec<u8>], &mut usize) -> Result<(), ClientError>,
     ) -> ExitCode {
         if self.lines {
-            return self.send_lines(arguments, batch_len_max, open, send);
+            return self.send_lines(arguments, batching, open, send);
         }
 
         // The input may be slow, so it is read before the session starts.
@@ -70,7 +79,7 @@ impl Input {
     fn send_lines<S>(
         &self,
         arguments: &ClientArguments,
-        batch_len_max: usize,
+        batching: Batching,
         open: impl FnOnce(&Client) -> S,
         send: impl AsyncFn(&mut S, &[Vec<u8>], &mut usize) -> Result<(), ClientError>,
     ) -> ExitCode {
@@ -79,7 +88,7 @@ impl Input {
             let mut state = open(job.client);
             let mut sent = 0;
             let mut is_pending = false;
-            let outcome = self.each_batch(job, batch_len_max, async |batch| {
+            let outcome = self.each_batch(job, batching, async |batch| {
                 let sending = async {
                     client.connected().await?;
                     is_pending = true;
@@ -107,12 +116,12 @@ impl Input {
     async fn each_batch(
         &self,
         job: &mut Job<'_>,
-        batch_len_max: usize,
+        batching: Batching,
         mut send: impl AsyncFnMut(&[Vec<u8>]) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let failed = |error| read_error(self.path(), &error);
         let input = open(self.path()).map_err(failed)?;
-        let mut lines = LineStream::start(input, batch_len_max).map_err(failed)?;
+        let mut lines = LineStream::start(input, batching.len_max).map_err(failed)?;
         let interrupted = |code| CommandError::new(code, "interrupted by a signal");
 
         loop {
@@ -122,7 +131,11 @@ impl Input {
             };
 
             let mut sending = pin!(send(&batch));
-            match job.until_signalled(&mut sending).await {
+            let collecting = async {
+                lines.collect_ahead(batching.ahead_bytes).await;
+                future::pending().await
+            };
+            match job.until_signalled(future::or(&mut sending, collecting)).await {
                 Ok(outcome) => outcome?,
                 Err(code) => {
                     let mut outcome = Ok(());

@@ -1,7 +1,9 @@
 //! Reads lines as they arrive, on a separate thread, so that the session stays alive while the input is idle.
 //!
-//! Invariant: a line has at most [`INPUT_LEN_MAX`] bytes, and the thread reads at most two batches ahead.
+//! Invariant: a line has at most [`INPUT_LEN_MAX`] bytes, and the thread reads at most two batches ahead of the
+//! stream.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, BufRead, BufReader, Read};
 use std::thread;
@@ -19,7 +21,12 @@ const BUFFER_LEN: usize = 64 << 10;
 pub(crate) type Batch = Vec<Vec<u8>>;
 
 /// The lines of an input, in batches.
-pub(crate) struct LineStream(mpsc::Receiver<io::Result<Batch>>);
+pub(crate) struct LineStream {
+    receiver: mpsc::Receiver<io::Result<Batch>>,
+    batch_len_max: usize,
+    /// What [`collect_ahead`](LineStream::collect_ahead) has received, and [`next`](LineStream::next) has not returned.
+    collected: VecDeque<io::Result<Batch>>,
+}
 
 impl LineStream {
     /// Starts reading. A batch holds up to `batch_len_max` lines that arrived together, and never waits for more.
@@ -39,7 +46,11 @@ impl LineStream {
         thread::Builder::new()
             .name("lines".to_owned())
             .spawn(read)
-            .map(|_| LineStream(receiver))
+            .map(|_| LineStream {
+                receiver,
+                batch_len_max,
+                collected: VecDeque::new(),
+            })
             .map_err(explain_thread)
     }
 
@@ -47,7 +58,34 @@ impl LineStream {
     pub(crate) async fn next(&mut self) -> io::Result<Option<Batch>> {
         // Yield first. With endless input, a batch is always ready, and signals and the session would never be served.
         future::yield_now().await;
-        self.0.next().await.transpose()
+        match self.collected.pop_front() {
+            Some(batch) => batch.map(Some),
+            None => self.receiver.next().await.transpose(),
+        }
+    }
+
+    /// Joins arriving batches into the next one, until that is full or has at least `bytes_min` bytes. One read of a
+    /// pipe returns few lines if they are long.
+    ///
+    /// # Cancel safety
+    /// No line is lost if the future is dropped.
+    pub(crate) async fn collect_ahead(&mut self, bytes_min: usize) {
+        while self.collected.len() <= 1
+            && self.collected_bytes() < bytes_min
+            && let Some(batch) = self.receiver.next().await
+        {
+            match (self.collected.back_mut(), batch) {
+                (Some(Ok(joined)), Ok(batch)) if joined.len() + batch.len() <= self.batch_len_max => {
+                    joined.extend(batch)
+                }
+                (_, batch) => self.collected.push_back(batch),
+            }
+        }
+    }
+
+    fn collected_bytes(&self) -> usize {
+        let batches = self.collected.iter().flatten();
+        batches.flatten().map(Vec::len).sum()
     }
 }
 

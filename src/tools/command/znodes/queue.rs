@@ -14,7 +14,7 @@ use recipe::queue::{Entry, Item, PRIORITY, PRIORITY_MAX, Queue};
 use serde_json::json;
 use time_format::duration;
 
-use super::input::Input;
+use super::input::{Batching, Input};
 use crate::error::{CommandError, report_exit};
 use crate::job::{CommandInput, Job, owner};
 use crate::options::client::node_path;
@@ -132,7 +132,12 @@ fn push(client: &RecipeArguments, input: &Input, path: &str, priority: u16) -> E
     }
 
     let open = |session: &_| Queue::new(session, path, &owner());
-    input.send(client, BATCH_LEN_MAX, open, async |queue, items, sent| {
+    // Each batch must fit into one request.
+    let batching = Batching {
+        len_max: BATCH_LEN_MAX,
+        ahead_bytes: 0,
+    };
+    input.send(client, batching, open, async |queue, items, sent| {
         let items: Vec<&[u8]> = items.iter().map(Vec::as_slice).collect();
         queue.push(&items, priority).await?;
         *sent += items.len();

@@ -15,7 +15,7 @@ use recipe::topic::{Message, Retention, Subscription, Topic};
 use serde_json::json;
 use time_format::duration::{self, DurationError};
 
-use super::input::Input;
+use super::input::{Batching, Input};
 use super::json::with_data;
 use crate::error::CommandError;
 use crate::job::{CommandInput, Job};
@@ -25,8 +25,11 @@ use crate::options::recipe::{RecipeArguments, node_name};
 /// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
 /// every message.
 const CONFIRM_BATCH_LEN: usize = 100;
-/// The most lines that `publish --lines` sends together. A signal takes effect between such batches.
-const PUBLISH_BATCH_LEN_MAX: usize = 500;
+/// A batch of `publish --lines` usually fits into one transaction. A signal takes effect between batches.
+const BATCHING: Batching = Batching {
+    len_max: 500,
+    ahead_bytes: 384 << 10,
+};
 /// The exit code if a message cannot be printed. A closed pipe is not a failure.
 const PRINT_FAILED: u8 = 1;
 
@@ -158,7 +161,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
                 }
                 topic
             };
-            input.send(&arguments.client, PUBLISH_BATCH_LEN_MAX, open, publish)
+            input.send(&arguments.client, BATCHING, open, publish)
         }
         Action::Subscribe(options) => Job::execute(&arguments.client, options.timeout, async |job| {
             Box::pin(subscribe(job, options)).await

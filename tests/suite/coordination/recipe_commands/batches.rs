@@ -34,14 +34,12 @@ fn a_batch_is_published_once_if_its_reply_or_its_request_is_lost() {
 
 #[test]
 fn the_lines_before_a_rejected_one_are_published_and_none_after_it() {
-    let scripts = Scripts::with(Settings::new().property("zookeeper.enforceQuota", true));
-    scripts.create(&["/t", "/t/messages"]);
-    // The quota counts the parent too.
-    scripts.stdout("$RK cli setquota -N 31 /t/messages; seq 0 99 > lines");
+    let scripts = Scripts::with(Settings::new().property("jute.maxbuffer", 16_384));
+    scripts.stdout(r"(seq 0 4; printf '%20000s\n' long; seq 2) > lines");
 
-    let offsets = scripts.assert_fails("$RK topic publish /t --lines < lines", "lines sent before that: 30");
-    assert_eq!(offsets, lines(0..30));
-    assert_eq!(scripts.stdout(READ_ALL), lines(0..30));
+    let offsets = scripts.assert_fails("$RK topic publish /t --lines < lines", "lines sent before that: 5");
+    assert_eq!(offsets, lines(0..5));
+    assert_eq!(scripts.stdout(READ_ALL), lines(0..5));
 }
 
 #[test]

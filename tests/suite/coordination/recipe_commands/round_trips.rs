@@ -81,6 +81,16 @@ fn assert_topics_are_near_their_floor(server: &Server) {
         assert_eq!(near_floor(server, &named, "", floor + 2), messages);
     }
 
+    // One read of the input returns only about 65 of these lines.
+    let long_lines = format!("{:1000}\n", "x").repeat(500);
+    let offsets = near_floor(
+        server,
+        "topic publish /small --lines",
+        &long_lines,
+        floor(TOPIC_LEVELS, 500),
+    );
+    assert_eq!(offsets, lines(500..1_000));
+
     // The first command deletes by count. The second reads the age of each message before it deletes it.
     near_floor(
         server,
