@@ -115,6 +115,7 @@ impl OperationStats {
         format!("{}{:.3}", mark(quantile, self.answers), millis(self.quantile_ns(name)))
     }
 
+    /// Returns the latency at the named quantile in µs.
     #[expect(clippy::cast_precision_loss, reason = "times stay far below 2^52")]
     pub(crate) fn quantile_us(&self, quantile: &str) -> f64 {
         self.quantile_ns(quantile) as f64 / 1e3
