@@ -13,6 +13,9 @@ use crate::options::ParsedArgs;
 use crate::session::{Cli, data_json};
 use crate::show::{SCREEN_BYTES, SCREEN_NAMES, base64, format_for_terminal, hex_dump, one_line, stat_json, stat_text};
 
+/// How many names of a long list are printed at a time, so that its text is never in memory as a whole.
+const PART_NAMES: usize = 4_096;
+
 /// Prints a stat with one field per line, or as JSON.
 pub(super) fn show_stat(cli: &Cli, stat: &Stat) {
     cli.print_text(stat_text(stat), || stat_json(stat));
@@ -85,10 +88,11 @@ pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         .await
         .map_err(|error| cli.map_error(error))?;
     let (page, stat) = found.ok_or_else(|| CliError::no_node(typed_path))?;
+    let is_long = page.next_after.is_some() || page.names.len() > PART_NAMES;
     if args.has("R") {
         drop(page);
         ls_all(cli, typed_path, watch).await?;
-    } else if page.next_after.is_some() && !cli.shortens_output {
+    } else if is_long && !cli.shortens_output {
         show_pages(cli, &path, page).await?;
     } else {
         // The stat also counts the children on later pages.
@@ -121,17 +125,20 @@ async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliErro
     let separator = if cli.as_json { "," } else { ", " };
     let mut prefix = "[";
     while !page.names.is_empty() && !stdout::is_pipe_closed() {
-        let format = |name: String| {
-            if cli.as_json {
-                json_line(&json!(name))
-            } else {
-                one_line(&name).into_owned()
+        for names in page.names.chunks(PART_NAMES) {
+            let mut part = String::new();
+            for name in names {
+                part += prefix;
+                if cli.as_json {
+                    part += &json_line(&json!(name));
+                } else {
+                    part += &one_line(name);
+                }
+                prefix = separator;
             }
-        };
-        let names: Vec<String> = page.names.into_iter().map(format).collect();
-        stdout::print_part(format_args!("{prefix}{}", names.join(separator)));
-        drop(names);
-        prefix = separator;
+            stdout::print_part(format_args!("{part}"));
+        }
+        drop(page.names);
         let Some(after) = page.next_after else { break };
         page = cli
             .client

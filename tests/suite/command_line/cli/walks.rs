@@ -77,6 +77,19 @@ fn walks_on_zookeeper_are_near_their_floor() {
 }
 
 #[test]
+fn a_long_list_is_printed_as_one_sorted_line() {
+    let server = start(Settings::new());
+    let tree = Shape::Siblings(5_000).create(&mut Session::open(server.address()), "/t");
+    let names: Vec<&str> = tree
+        .paths()
+        .iter()
+        .filter_map(|path| path.strip_prefix("/t/"))
+        .collect();
+    assert!(stdout_of(&server, &["ls", "/t"]) == format!("[{}]", names.join(", ")));
+    assert!(stdout_of(&server, &["--json", "ls", "/t"]) == serde_json::json!(names).to_string());
+}
+
+#[test]
 fn single_deletions_are_pipelined_too() {
     let server = start(Settings::new());
     let tree = KAFKA.create(&mut Session::open(server.address()), "/t");
