@@ -15,8 +15,8 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// Creates a progress counter, which is visible only on a terminal.
 pub(crate) fn progress(label: &'static str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
-    bar.set_message(label);
     bar.set_style(indicatif::ProgressStyle::with_template("{prefix}{msg} {pos}").expect("the template is valid"));
+    bar.set_message(label);
     bar
 }
 

@@ -68,6 +68,16 @@ impl<R: Read> TextLines<R> {
         })
     }
 
+    /// Returns whether a line with a word can be read without waiting for the input.
+    pub(crate) fn has_buffered_line(&self) -> bool {
+        let mut from_word = self
+            .reader
+            .buffer()
+            .iter()
+            .skip_while(|byte| !byte.is_ascii_alphanumeric());
+        from_word.any(|byte| *byte == b'\n')
+    }
+
     fn read(&mut self) -> Result<Option<String>, InputError> {
         let mut line = Vec::new();
         let mut limited = self.reader.by_ref().take(INPUT_LEN_MAX + 1);

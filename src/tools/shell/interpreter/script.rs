@@ -2,15 +2,18 @@
 
 use std::future::poll_fn;
 use std::io::{self, Read};
-use std::{iter, thread};
+use std::{iter, mem, thread};
 
 use futures_channel::mpsc;
-use futures_lite::future;
+use futures_lite::{Stream, StreamExt, future, stream};
 
 use crate::failure::CliError;
 use crate::operations::expects_value;
 use crate::reading::{TextLines, script_stdin};
 use crate::words::words;
+
+/// The most lines that the thread passes on at once.
+const CHUNK_LEN_MAX: usize = 200;
 
 /// A line of a script.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,18 +21,27 @@ pub(super) struct ScriptLine {
     /// The line's number, from 1.
     pub number: u64,
     pub text: String,
+    /// Whether the next line can be read without waiting for the input.
+    is_next_buffered: bool,
 }
 
 /// Returns the lines of standard input. The stream ends after an error.
-pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<Result<ScriptLine, CliError>>> {
-    // Lines can be large, so only one is buffered.
-    let (mut sender, receiver) = mpsc::channel(0);
+pub(super) fn stdin_lines() -> io::Result<impl Stream<Item = Result<ScriptLine, CliError>> + Unpin> {
+    // Lines can be large, so only one chunk is buffered. It ends with the last line that has already been read.
+    let (mut sender, receiver) = mpsc::channel::<Vec<Result<ScriptLine, CliError>>>(0);
     let input = script_stdin();
     let read = move || {
+        let mut chunk = Vec::new();
         for line in lines(input) {
             let is_error = line.is_err();
+            let is_next_buffered = line.as_ref().is_ok_and(|line| line.is_next_buffered);
+            chunk.push(line);
+            if is_next_buffered && chunk.len() < CHUNK_LEN_MAX {
+                continue;
+            }
+
             let has_room = future::block_on(poll_fn(|context| sender.poll_ready(context))).is_ok();
-            let is_sent = has_room && sender.start_send(line).is_ok();
+            let is_sent = has_room && sender.start_send(mem::take(&mut chunk)).is_ok();
             if !is_sent || is_error {
                 return;
             }
@@ -39,7 +51,7 @@ pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<Result<ScriptLine, CliE
     thread::Builder::new()
         .name("script".to_owned())
         .spawn(read)
-        .map(|_| receiver)
+        .map(|_| receiver.flat_map(stream::iter))
 }
 
 /// Splits a script into lines. As in zkCli, a carriage return also ends a line, but only line feeds are counted.
@@ -57,6 +69,7 @@ fn lines(input: impl Read) -> impl Iterator<Item = Result<ScriptLine, CliError>>
                 return Some(Ok(ScriptLine {
                     number: lines.number,
                     text: rest[..len].to_owned(),
+                    is_next_buffered: lines.has_buffered_line(),
                 }));
             }
 

@@ -130,6 +130,8 @@ impl<'s> ScriptRun<'s> {
     async fn run_alone(&mut self, line: &ScriptLine) -> ControlFlow<()> {
         self.finish_all().await?;
         self.window.hide_progress();
+        // The messages of earlier lines must appear before this line's output.
+        output::logging::flush();
         if self.shell.run_line(&line.text).await != Next::Line {
             return Break(());
         }
@@ -167,8 +169,6 @@ impl<'s> ScriptRun<'s> {
             Ok(_) => self.shell.exit_code = 0,
             Err(error) => self.shell.fail(error),
         }
-        // Flush error messages, so that they appear before the output of the next line.
-        output::logging::flush();
         result.unwrap_or(Shown::Everything)
     }
 

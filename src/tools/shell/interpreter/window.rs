@@ -18,6 +18,8 @@ use crate::session::Cli;
 const ACCEPTED_LEN_MIN: usize = 4 << 10;
 /// After this many lines without output, a terminal shows the number of the current one.
 const SILENT_LINES_MAX: u64 = 200;
+/// The most messages that wait for standard error, whose queue drops lines when it is full.
+const UNFLUSHED_COUNT_MAX: usize = 32;
 
 /// A line that may overlap with others.
 pub(super) struct SimpleLine {
@@ -44,6 +46,8 @@ pub(super) struct LineWindow {
     accepted_len: usize,
     /// The number of lines since the last output.
     silent_count: u64,
+    /// The number of lines whose messages may not have reached standard error yet.
+    unflushed_count: usize,
     bar: Option<ProgressBar>,
 }
 
@@ -75,6 +79,7 @@ impl LineWindow {
             listing_count: 0,
             accepted_len: ACCEPTED_LEN_MIN,
             silent_count: 0,
+            unflushed_count: 0,
             bar: None,
         }
     }
@@ -147,6 +152,14 @@ impl LineWindow {
         } else {
             self.hide_progress();
         }
+
+        // Messages are written by another thread, and must appear before the output of a later line.
+        let is_long = command.typed_path().len() > ACCEPTED_LEN_MIN;
+        if command.prints_result(cli) || is_long || self.unflushed_count == UNFLUSHED_COUNT_MAX {
+            output::logging::flush();
+            self.unflushed_count = 0;
+        }
+        self.unflushed_count += 1;
 
         match *outcome {
             Ok(ref written) => command.show(cli, &written.reply),

@@ -139,6 +139,14 @@ impl SimpleCommand {
         }
     }
 
+    /// Returns whether the command prints on standard output if it succeeds.
+    pub(crate) fn prints_result(&self, cli: &Cli) -> bool {
+        match self.operation {
+            Operation::Create { .. } => cli.as_json,
+            _ => !self.is_silent(cli),
+        }
+    }
+
     /// Returns the length of the data that the command writes.
     pub(crate) fn data_len(&self) -> usize {
         match &self.operation {
