@@ -8,12 +8,14 @@ use client::{
 };
 use futures_lite::future::{block_on, poll_once};
 use support::server::Settings;
-use support::wire::code;
+use support::wire::{code, opcode};
 
 use super::{config, connect, create, wait_on};
 use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{ringkeeper, ringkeeper_line};
+use crate::command_line::frames::opcode_of;
+use crate::command_line::interceptor::{Reply, start_proxy, start_proxy_with};
 use crate::start;
 
 /// Creates a znode, and its missing parents as persistent znodes.
@@ -145,25 +147,33 @@ fn a_recursive_delete_removes_exactly_its_subtree() {
 #[test]
 fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
     let server = start(Settings::new());
-    let client = connect(&server);
     let other = connect(&server);
-    let add_child = || create_with_parents(&other, "/t/", CreateMode::PersistentSequential).unwrap();
-    add_child();
-    // The second child is replaced after the first batch.
-    let mut second = Some(add_child());
-    let replace_once = |_| {
-        if let Some(path) = second.take() {
-            block_on(other.delete(&path, None)).unwrap();
-            add_child();
-        }
+    let add_child = |client: &Client| create_with_parents(client, "/t/", CreateMode::PersistentSequential).unwrap();
+    let delete_through = |proxy: &str| {
+        let client = block_on(Client::connect(config(proxy))).unwrap();
+        block_on(client.delete_recursive("/t"))
     };
-    let batch_len = 1;
-    let deleted = block_on(client.delete_in_batches("/t", batch_len, replace_once));
-    assert_eq!(deleted, Ok(3), "the parent and two children");
 
-    // A child is added after every batch.
-    add_child();
-    let error = block_on(client.delete_in_batches("/t", batch_len, |_| drop(add_child()))).unwrap_err();
+    // The second child is replaced after it has been listed.
+    add_child(&other);
+    let second = add_child(&other);
+    let writer = other.clone();
+    let replacing = start_proxy(server.address(), opcode::MULTI, move || {
+        block_on(writer.delete(&second, None)).unwrap();
+        add_child(&writer);
+        Reply::Deliver
+    });
+    assert_eq!(delete_through(&replacing), Ok(3), "the parent and two children");
+
+    // A child is added before every batch.
+    add_child(&other);
+    let adding = start_proxy_with(server.address(), move |request| {
+        if opcode_of(request) == opcode::MULTI {
+            add_child(&other);
+        }
+        Reply::Deliver
+    });
+    let error = delete_through(&adding).unwrap_err();
     assert!(error.is(Code::NotEmpty));
 }
 
