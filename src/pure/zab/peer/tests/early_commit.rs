@@ -134,10 +134,10 @@ fn the_next_ack_replaces_a_withheld_one() {
 
 #[test]
 fn a_handover_waits_for_no_withheld_ack() {
-    let (mut world, _) = with_late_disk();
+    let (mut world, zxid) = with_late_disk();
     world.begin_stop(3);
     world.settle_without(&[2, 3]);
-    assert_eq!(world.names_queued_for(3), ["ACK", "PAUSED"]);
+    assert_eq!(world.queued_for(3), [Packet::Ack { zxid }, Packet::Paused]);
 }
 
 #[test]
