@@ -21,6 +21,7 @@ pub(super) fn lines(numbers: Range<usize>) -> String {
     numbers.map(|number| format!("{number}\n")).collect()
 }
 
+/// Returns a command with these words, which connects to `relay`.
 pub(super) fn command(relay: &Relay, words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     command.args(words.split(' '));
