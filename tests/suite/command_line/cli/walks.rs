@@ -86,7 +86,8 @@ fn a_long_list_is_printed_as_one_sorted_line() {
         .filter_map(|path| path.strip_prefix("/t/"))
         .collect();
     assert!(stdout_of(&server, &["ls", "/t"]) == format!("[{}]", names.join(", ")));
-    assert!(stdout_of(&server, &["--json", "ls", "/t"]) == serde_json::json!(names).to_string());
+    let json = serde_json::json!(names).to_string();
+    assert!(stdout_of(&server, &["--json", "ls", "/t"]) == json);
 }
 
 #[test]
