@@ -76,7 +76,7 @@ impl LineStream {
         {
             match (self.collected.back_mut(), batch) {
                 (Some(Ok(joined)), Ok(batch)) if joined.len() + batch.len() <= self.batch_len_max => {
-                    joined.extend(batch)
+                    joined.extend(batch);
                 }
                 (_, batch) => self.collected.push_back(batch),
             }
