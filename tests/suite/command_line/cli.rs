@@ -34,6 +34,8 @@ use crate::{start, under_test};
 
 /// How long any command here may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
+/// The end of the first prompt of the shell, which may appear before the session is open.
+const FIRST_PROMPT: &str = ") 0]";
 
 /// Returns `ringkeeper cli` for this server, with an empty input.
 fn cli(server: &Server) -> Command {
@@ -299,7 +301,7 @@ fn the_interactive_shell_prompts_completes_and_exits() {
     let mut shell = InteractiveCli::open(&server);
 
     // One tab completes the command, and another completes the path from the live tree.
-    shell.type_after("(CONNECTED) 0]", "ge\t");
+    shell.type_after(FIRST_PROMPT, "ge\t");
     shell.type_after("get ", "/a/b/\t");
     shell.type_after("/a/b/c", "\n");
     shell.type_after("deep", "");
@@ -337,7 +339,7 @@ fn a_completion_waits_for_a_slow_server_until_another_key_is_pressed() {
     let server = start(Settings::new());
     fill(&server);
     let mut shell = InteractiveCli::open(&server);
-    shell.type_after("(CONNECTED) 0]", "");
+    shell.type_after(FIRST_PROMPT, "");
 
     server.send_signal("STOP");
     shell.type_after("", "get /a/b/\t");

@@ -10,7 +10,7 @@ use support::server::{Server, Settings};
 use support::wire::create_mode::PERSISTENT;
 
 use super::exports::start_with_sasl_scheme;
-use super::{InteractiveCli, LIMIT, stdout_of};
+use super::{FIRST_PROMPT, InteractiveCli, LIMIT, stdout_of};
 use crate::clients::watch_flag::WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::binary;
@@ -51,7 +51,7 @@ fn only_the_interactive_shell_shortens_output() {
     }
 
     let mut shell = InteractiveCli::open(&server);
-    shell.type_after("(CONNECTED) 0]", "get /a\n");
+    shell.type_after(FIRST_PROMPT, "get /a\n");
     shell.type_after("8193 bytes in total", "ls /a\n");
     shell.type_after("1001 in total", "tree /a\n");
     shell.type_after("901 more", "grep v /a\n");
@@ -87,7 +87,7 @@ fn each_pasted_line_is_a_command_and_no_password_reaches_the_history() {
     for keys in [format!("{PASTE_START}{lines}create /late{PASTE_END}\r"), lines] {
         let server = start(Settings::new());
         let mut shell = InteractiveCli::open(&server);
-        shell.type_after("(CONNECTED) 0]", &keys);
+        shell.type_after(FIRST_PROMPT, &keys);
         shell.type_after("Created /app/n199", "");
         assert!(shell.script.wait().expect("the process is our child").success());
 
