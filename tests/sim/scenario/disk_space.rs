@@ -226,9 +226,9 @@ fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
     for_seeds(3, |seed| {
         let mut ensemble = start(seed, 3, &[]);
         let [leader, follower, _] = ensemble.roles();
+        // With ample space, the leader takes no snapshot of its own accord, which would make a later one needless.
+        ensemble.disk(leader, |disk| disk.set_capacity(None));
         let mut session = session_with_data(&ensemble, leader, ZNODES);
-        // The leader first makes room in its log, so that it can append the writes below.
-        ensemble.run_for(SECOND);
 
         let isolation = ensemble.isolate(leader);
         for _ in 0..10 {
