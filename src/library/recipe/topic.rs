@@ -39,8 +39,12 @@ pub use subscription::Subscription;
 
 /// A publisher applies the retention policy once per this many messages.
 const PRUNE_EVERY: u64 = 64;
-/// The most messages in one transaction.
-const BATCH_LEN_MAX: usize = 500;
+/// The most messages in one transaction. With the deletion of old messages, it takes at least four round trips, so a
+/// publisher is slower than a subscriber that reads 100 messages in each.
+const BATCH_LEN_MAX: usize = 250;
+/// The retained messages span at least this many transactions. A waiting reader needs the time of about five to wake up
+/// and reach its full speed.
+const RETAINED_BATCHES_MIN: u32 = 16;
 /// The most bytes in a transaction of several messages, which is half of the default `jute.maxbuffer`.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// The encoded size of a create with a usual ACL, without its path and data.
@@ -70,6 +74,8 @@ pub struct Topic {
     published_count: u64,
     /// The most messages in one transaction. It shrinks if the server's size limit is lower than expected.
     batch_len_max: usize,
+    /// The number of messages that the topic retains, as of the last read of its retention.
+    retained_count: u32,
     bookmark: Bookmark,
 }
 
@@ -88,6 +94,7 @@ impl Topic {
             once,
             published_count: 0,
             batch_len_max: BATCH_LEN_MAX,
+            retained_count: RETAINED_DEFAULT,
             bookmark: Bookmark::default(),
         }
     }
@@ -148,8 +155,9 @@ impl Topic {
         Ok(offset)
     }
 
-    /// Publishes messages in order, each exactly once, and up to 500 in one transaction. After each transaction,
-    /// `report` gets the offsets of its messages, which are `None` if the reply was lost.
+    /// Publishes messages in order, each exactly once, and up to 250 in one transaction, or a sixteenth of the number
+    /// that the topic retains if that is less. After each transaction, `report` gets the offsets of its messages, which
+    /// are `None` if the reply was lost.
     ///
     /// # Errors
     /// The same as [`publish`](Topic::publish). If the server rejects a message, those before it are published, and
@@ -175,9 +183,10 @@ impl Topic {
     }
 
     /// Stores this handle's retention, and repairs the sequence counter of a topic that was copied.
-    async fn prepare(&self) -> Result<(), ClientError> {
+    async fn prepare(&mut self) -> Result<(), ClientError> {
         let offsets = self.offsets().await?;
-        self.change.store(&self.client, &self.path, offsets.count()).await?;
+        let retention = self.change.store(&self.client, &self.path, offsets.count()).await?;
+        self.retained_count = retention.count;
         if offsets.is_counter_behind {
             catch_up(&self.client, &self.messages_path()).await?;
         }
@@ -188,7 +197,10 @@ impl Topic {
     /// `None` if the reply was lost.
     async fn append(&mut self, messages: &[&[u8]]) -> Result<Vec<Option<i64>>, ClientError> {
         let path = format!("{}/{MESSAGE}", self.messages_path());
-        let mut count = batch_len(messages, &path).min(self.batch_len_max);
+        let share_of_retained = (self.retained_count / RETAINED_BATCHES_MIN).max(1) as usize;
+        let mut count = batch_len(messages, &path)
+            .min(self.batch_len_max)
+            .min(share_of_retained);
         let mut has_caught_up = false;
         loop {
             let mode = CreateMode::PersistentSequential;
@@ -220,7 +232,7 @@ impl Topic {
     }
 
     /// Deletes old messages if that is due after one of the new ones, which have these `offsets`.
-    async fn prune_if_due(&self, offsets: &[Option<i64>]) -> Result<(), ClientError> {
+    async fn prune_if_due(&mut self, offsets: &[Option<i64>]) -> Result<(), ClientError> {
         let is_due = |index: &usize| (self.published_count + *index as u64).is_multiple_of(PRUNE_EVERY);
         let Some(index) = (0..offsets.len()).rfind(is_due) else {
             return Ok(());
@@ -230,10 +242,12 @@ impl Topic {
             later_count: offsets[index + 1..].len() as i64,
         };
         let outcome = prune(&self.client, &self.path, &self.messages_path(), trigger).await;
-        outcome.map_err(|error| {
+        let retention = outcome.map_err(|error| {
             let problem = format!("the message was published, but old messages cannot be deleted: {error}");
             ClientError::invalid_data(&self.path, problem)
-        })
+        })?;
+        self.retained_count = retention.count;
+        Ok(())
     }
 
     /// Returns the offset of the oldest message and the offset of the next one to be published.

@@ -267,7 +267,7 @@ impl Session {
             Some(connection) => connection.pending_bytes(),
             None => 0,
         };
-        !self.core.borrow().has_room() || pending + self.unsent_bytes.get() >= UNSENT_BYTES_MAX
+        !self.has_room() || pending + self.unsent_bytes.get() >= UNSENT_BYTES_MAX
     }
 
     /// Returns the session timeout.
@@ -293,9 +293,23 @@ impl Session {
             .push_back((request_id, Recipient::Load(sent)));
     }
 
-    /// Queues any request, and returns a future for its reply.
+    /// Queues any request, and returns a future for its reply. The request is lost if the session already has
+    /// [`OUTSTANDING_MAX`] requests.
     pub(crate) fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<RawReply, Lost>> + use<> {
         let (sender, receiver) = oneshot::channel();
+        if self.has_room() {
+            self.submit(request, sender);
+        }
+        async move { receiver.await.map_err(|_| Lost) }
+    }
+
+    /// Returns whether the core accepts another request.
+    fn has_room(&self) -> bool {
+        self.core.borrow().has_room()
+    }
+
+    /// Queues a request whose reply goes to `sender`. The core must have room for it.
+    fn submit(&self, request: &Request<'_>, sender: oneshot::Sender<RawReply>) {
         let mut actions = Vec::new();
         let request_id = self
             .core
@@ -305,7 +319,6 @@ impl Session {
             .borrow_mut()
             .push_back((request_id, Recipient::Caller(sender)));
         self.run_actions(&mut actions, Instant::now(), &mut ignore_completion);
-        async move { receiver.await.map_err(|_| Lost) }
     }
 
     /// Sends a request and waits for the reply.
@@ -547,8 +560,11 @@ impl Session {
         }
     }
 
-    /// Closes the session without waiting for the reply.
+    /// Closes the session without waiting for the reply. A full session only drops its connection, and then expires.
     pub(crate) async fn close(&self) {
+        if !self.has_room() {
+            return self.disconnect();
+        }
         // Send closeSession, or the server would keep the session until its timeout.
         drop(self.post(&Request::CloseSession));
         let connection = self.connection.borrow().clone();

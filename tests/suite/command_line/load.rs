@@ -209,6 +209,16 @@ fn a_stalled_server_does_not_cause_unbounded_memory_use() {
     assert!(matches!(load.run(&|_| {}), Err(LoadError::Behind)));
 }
 
+/// Regression: closing a session that had reached its limit of outstanding requests panicked.
+#[test]
+fn a_full_session_ends_the_benchmark_with_an_error() {
+    const OUTSTANDING_MAX: usize = 1 << 18;
+    let stub = Stub::start(|_| LIMIT);
+    let load = read_load(&stub, Pace::Outstanding(OUTSTANDING_MAX + 1), LIMIT);
+
+    assert!(matches!(load.run(&|_| {}), Err(LoadError::Behind)));
+}
+
 /// Regression: an operation failed with "no response" once it had waited for the timeout, however many replies came.
 #[test]
 fn a_server_that_falls_behind_is_reported_with_the_rate_that_it_reached() {

@@ -27,8 +27,13 @@ pub(super) struct Trigger {
     pub later_count: i64,
 }
 
-/// Applies the policy of `topic` to its messages, which are the children of `parent`.
-pub(super) async fn prune(client: &Client, topic: &str, parent: &str, trigger: Trigger) -> Result<(), ClientError> {
+/// Applies the policy of `topic` to its messages, which are the children of `parent`. Returns that policy.
+pub(super) async fn prune(
+    client: &Client,
+    topic: &str,
+    parent: &str,
+    trigger: Trigger,
+) -> Result<Retention, ClientError> {
     let (offsets, retention) = Box::pin(read_state(client, topic, parent)).await?;
 
     // Ages are measured on the leader's clock, from the message that was just published.
@@ -55,7 +60,7 @@ pub(super) async fn prune(client: &Client, topic: &str, parent: &str, trigger: T
 
         delete_messages(client, &paths[..old_count]).await?;
         if old_count < BATCH_LEN_MAX {
-            return Ok(());
+            return Ok(retention);
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::options::recipe::{RecipeArguments, node_name};
 /// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
 /// every message.
 const CONFIRM_BATCH_LEN: usize = 100;
-/// A batch of `publish --lines` usually fits into one transaction. A signal takes effect between batches.
+/// A batch of `publish --lines` usually fits into two transactions. A signal takes effect between batches.
 const BATCHING: Batching = Batching {
     len_max: 500,
     ahead_bytes: 384 << 10,

@@ -1,6 +1,9 @@
 //! Messages that are published or read together have the same guarantees as single ones.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, SyncSender};
+use std::thread;
 
 use support::client::Session;
 use support::round_trips::{Next, Relay};
@@ -16,6 +19,51 @@ use crate::command_line::interceptor::{Reply, start_proxy, start_proxy_with};
 
 const READ_ALL: &str = "$RK topic subscribe /t --from first --timeout 0";
 
+/// Publishes `input` to `/t`, and waits before each round trip until a message on `turns` is received.
+fn publish_in_turns(server: SocketAddr, input: String, turns: &SyncSender<()>) {
+    let relay = Relay::new(server).input(input);
+    let words = "topic publish /t --lines --session-timeout 40s";
+    let counted = relay.run_with(&mut command(&relay, words), |pause| {
+        if pause.in_flight > 0 {
+            // This fails once the subscriber has exited.
+            let _ = turns.send(());
+        }
+        Next::Continue
+    });
+    counted.finished.expect_success("publish");
+}
+
+/// Regression: a transaction could exceed the retention, so its first messages were deleted before any subscriber
+/// could read them. Here the publisher makes one round trip for each of the subscriber's.
+#[test]
+fn a_waiting_subscriber_keeps_up_with_a_publisher() {
+    for (kept, count) in [(100, 400), (1_000, 3_000)] {
+        let scripts = Scripts::new();
+        scripts.stdout(&format!("$RK topic publish /t --keep {kept} first"));
+        let server = scripts.server.address();
+        let (sender, turns) = mpsc::sync_channel(0);
+        let mut publish = Some(move || publish_in_turns(server, lines(0..count), &sender));
+        let mut publisher = None;
+
+        let relay = Relay::new(server);
+        let words = format!("topic subscribe /t --as r --from 1 --count {count} --session-timeout 40s");
+        let counted = relay.run_with(&mut command(&relay, &words), |pause| {
+            let is_waiting = pause.round_trips > 0 && pause.in_flight == 0;
+            if publisher.is_some() {
+                // This fails once the publisher has exited.
+                let _ = turns.recv();
+            } else if is_waiting {
+                publisher = publish.take().map(thread::spawn);
+            }
+            Next::Continue
+        });
+        drop(turns);
+
+        publisher.expect("the subscriber has waited").join().unwrap();
+        assert_eq!(counted.finished.expect_success("subscribe").stdout, lines(0..count));
+    }
+}
+
 #[test]
 fn a_batch_is_published_once_if_its_reply_or_its_request_is_lost() {
     for reply in [Reply::Lose, Reply::LoseWithRequest] {
@@ -25,8 +73,8 @@ fn a_batch_is_published_once_if_its_reply_or_its_request_is_lost() {
         let finished = scripts.run(&publish).expect_success("publish");
 
         if finished.stdout != lines(0..700) {
-            assert_eq!(finished.stdout, lines(500..700));
-            assert_contains(&finished.stderr, "500 messages were published");
+            assert_eq!(finished.stdout, lines(250..700));
+            assert_contains(&finished.stderr, "250 messages were published");
         }
         assert_eq!(scripts.stdout(READ_ALL), lines(0..700));
     }

@@ -200,7 +200,7 @@ fn kill_at_each_round_trip(relay: &Relay, words: impl Fn(usize) -> String, check
 fn a_killed_publisher_leaves_its_first_lines_in_order_and_deletes_only_the_oldest() {
     const KEPT: usize = 100;
     let server = start(Settings::new());
-    let relay = Relay::new(server.address()).input(lines(0..600));
+    let relay = Relay::new(server.address()).input(lines(0..140));
     let words = |run| format!("topic publish /t{run} --lines --keep {KEPT}");
     kill_at_each_round_trip(&relay, words, |run, printed| {
         let parent = format!("/t{run}/messages");
