@@ -104,6 +104,11 @@ impl<T> Pipeline<T> {
         self
     }
 
+    /// Widens a [narrowed](Pipeline::at_most) window by one request, up to its original size.
+    pub(crate) fn widen(&mut self) {
+        self.requests_max = (self.requests_max + 1).min(PIPELINE_MAX);
+    }
+
     /// Returns whether another request may be sent: the window is not full, and the pipeline has not stopped.
     pub fn has_room(&self) -> bool {
         let is_full =

@@ -3,7 +3,8 @@
 //! A pass walks and deletes the subtree depth-first. If other clients add znodes meanwhile, another pass follows.
 //!
 //! The batches are pipelined. A batch that follows a failed one cannot delete an ancestor of the znodes that remain,
-//! because a server deletes only znodes without children.
+//! because a server deletes only znodes without children. It does delete other znodes, so the window starts with one
+//! batch and grows by one with each that completes: no more batches follow a refused one than have preceded it.
 
 use proto::record::{DeleteRequest, MultiRequest, Request};
 use tree::code::Code;
@@ -57,11 +58,12 @@ impl Client {
                 client: self,
                 root: path,
                 walk: Walk::new(self, path, WalkDetail::Names),
-                batches: Pipeline::new(self),
+                batches: Pipeline::new(self).at_most(1),
                 is_complete: true,
             };
 
             while let Some(deleted) = Box::pin(pass.advance(batch_len.max(1))).await? {
+                pass.batches.widen();
                 count += deleted;
                 progress(count);
             }

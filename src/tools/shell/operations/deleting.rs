@@ -1,8 +1,8 @@
 //! Deletes znodes and whole subtrees: `rm` and `deleteall`.
 
-use client::ClientError;
 use client::internal::walk::WalkDetail;
 use client::path::is_reserved;
+use client::{Client, ClientError};
 use output::errln;
 use proto::record::{DeleteRequest, Request};
 use serde_json::json;
@@ -61,13 +61,34 @@ async fn delete_each(
     let bar = progress("deleted");
     for batch in locations.chunks(BATCH_LEN) {
         let outcomes = cli.client.write_each(batch, request).await;
-        for (location, outcome) in batch.iter().zip(outcomes) {
-            if let Err(error) = outcome {
+        let mut errors: Vec<_> = outcomes.into_iter().map(Result::err).collect();
+        if locations.len() > 1 {
+            confirm_deletions(&cli.client, batch, &mut errors).await;
+        }
+        for (location, error) in batch.iter().zip(errors) {
+            if let Some(error) = error {
                 on_error(CliError::about_one_of_many(error, &location.name("")), location);
             }
         }
         if locations.len() > BATCH_LEN {
             bar.inc(batch.len() as u64);
+        }
+    }
+}
+
+/// Clears the error of each location whose reply was lost, and whose znode no longer exists.
+async fn confirm_deletions(client: &Client, locations: &[ZnodeLocation], errors: &mut [Option<ClientError>]) {
+    let is_unknown = |index: &usize| errors[*index] == Some(ClientError::ConnectionLoss);
+    let unknown: Vec<usize> = (0..errors.len()).filter(is_unknown).collect();
+    // The new connection may be to a server that has not applied the deletions yet.
+    if unknown.is_empty() || client.sync("/").await.is_err() {
+        return;
+    }
+
+    let paths: Vec<String> = unknown.iter().map(|index| locations[*index].absolute("")).collect();
+    for (index, found) in unknown.into_iter().zip(client.stats_and_kinds(&paths).await) {
+        if matches!(found, Ok(None)) {
+            errors[index] = None;
         }
     }
 }

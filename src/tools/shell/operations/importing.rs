@@ -37,7 +37,8 @@ pub(super) async fn import(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) 
         .await
         .map_err(|error| error.followed_by("Nothing was imported"))?;
 
-    let outcome = "Earlier lines may have been imported. After fixing the cause, run import again";
+    let outcome = "Earlier lines, and later lines that were already sent, may have been imported. After fixing the \
+                   cause, run import again";
     let lines = ExportedLines::new(name, file);
     let copier = Copier::new(cli, &to, args.has("f"), acls);
     let written = write_all(lines, &parents, &to, copier).await;

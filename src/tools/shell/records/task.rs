@@ -162,6 +162,11 @@ impl<'r> Task<'r> {
         self.steps.front().copied()
     }
 
+    /// Returns whether a remaining step gives an existing znode the record's ACL.
+    pub(super) fn changes_acl(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::SetAcl | Step::Stage))
+    }
+
     /// Chooses the steps anew, for the znode that was `found` at the path. With `force`, they overwrite one that differs.
     pub(super) fn plan(&mut self, found: Found<ExistingZnode>, force: bool) {
         if let Ok(Some(existing)) = &found {

@@ -1,16 +1,18 @@
 //! Writes batches of records to an ensemble.
 //!
-//! A round compares the records with the znodes that exist, overwrites those that differ, and then creates the missing
-//! ones. Each of these stages is pipelined. The first request that fails ends the round, and the next round compares the
-//! unfinished records again.
+//! A round compares the records with the znodes that exist, creates the missing ones, and then overwrites those that
+//! differ. Only a parent whose new ACL a create may need is overwritten earlier. Each of these stages is pipelined. The
+//! first request that fails ends the round, and the next round compares the unfinished records again.
 //!
 //! Invariant: a znode that already exists with the same data, ACL and kind is left unchanged, so an interrupted command can
 //! be repeated. If a record fails, all earlier ones are written.
 
+use std::collections::HashSet;
 use std::iter;
 
 use client::Client;
 use client::internal::{Pipeline, WriteFailure};
+use client::path::parent;
 use indicatif::ProgressBar;
 use proto::record::Request;
 use recipe::sequence::skip_request;
@@ -28,8 +30,9 @@ const PIPELINED_FAILURES_MAX: usize = 2;
 pub(crate) struct RecordWriter {
     /// Whether records overwrite znodes that differ.
     force: bool,
-    /// Whether the latest record had no znode. The next batch is then sent without a comparison.
-    expects_new_znodes: bool,
+    /// The relative path of the latest subtree whose root this command has created. A batch that is entirely below it is
+    /// sent without a comparison.
+    new_subtree: Option<String>,
     counts: WriteCounts,
 }
 
@@ -38,7 +41,7 @@ impl RecordWriter {
     pub(crate) fn new(force: bool) -> RecordWriter {
         RecordWriter {
             force,
-            expects_new_znodes: false,
+            new_subtree: None,
             counts: WriteCounts::default(),
         }
     }
@@ -63,7 +66,7 @@ impl RecordWriter {
             tasks: znodes.iter().map(|znode| Task::new(to, znode)).collect(),
             bar,
         };
-        if self.expects_new_znodes {
+        if znodes.iter().all(|znode| self.is_in_new_subtree(znode)) {
             batch.send_round().await?;
         }
         while !batch.unfinished().is_empty() {
@@ -74,11 +77,20 @@ impl RecordWriter {
         if let Some(error) = batch.first_error() {
             return Err(batch.reveal_old_data(error).await);
         }
-        for outcome in batch.tasks.iter().filter_map(|task| task.outcome) {
+        for (znode, task) in znodes.iter().zip(&batch.tasks) {
+            let Some(outcome) = task.outcome else { continue };
             self.counts.count(outcome);
-            self.expects_new_znodes = outcome == WriteOutcome::Created;
+            if outcome == WriteOutcome::Created && !self.is_in_new_subtree(znode) {
+                self.new_subtree = Some(znode.record.path.clone());
+            }
         }
         Ok(())
+    }
+
+    fn is_in_new_subtree(&self, znode: &UnwrittenZnode) -> bool {
+        let Some(root) = &self.new_subtree else { return false };
+        let below = znode.record.path.strip_prefix(root.as_str());
+        below.is_some_and(|below| below.starts_with('/'))
     }
 }
 
@@ -145,28 +157,56 @@ impl Batch<'_> {
         }
     }
 
-    /// Sends the planned requests until one fails. The existing znodes come first, because a child may need the new ACL
-    /// of its parent.
+    /// Sends the planned requests until one fails. Overwrites come as late as possible, because they destroy data, and
+    /// a create on an earlier line may be refused.
     async fn send_round(&mut self) -> Result<(), CliError> {
-        loop {
-            let outcomes = self.send(self.overwrites()).await?;
-            if outcomes.is_empty() {
-                break;
-            }
-            if !self.record(outcomes) {
-                return Ok(());
-            }
+        if !self.overwrite(Self::parents_to_prepare).await? {
+            return Ok(());
         }
 
         let creations = self.unfinished().into_iter().flat_map(|index| self.creation(index));
         let outcomes = self.send(creations).await?;
-        self.record(outcomes);
+        if self.record(outcomes) {
+            self.overwrite(Self::unfinished).await?;
+        }
         Ok(())
     }
 
-    /// Returns the next request of each task that overwrites a znode.
-    fn overwrites(&self) -> impl Iterator<Item = (Request<'_>, Tag)> {
-        self.unfinished().into_iter().filter_map(|index| {
+    /// Returns the indexes of the tasks that change the ACL of a znode in which this round creates children. Skipping
+    /// sequence numbers creates children too.
+    fn parents_to_prepare(&self) -> Vec<usize> {
+        let mut indexes = self.unfinished();
+        let mut parents = HashSet::new();
+        for task in indexes.iter().map(|index| &self.tasks[*index]) {
+            if task.next_step() == Some(Step::Create) {
+                parents.insert(parent(&task.path));
+            }
+        }
+        indexes.retain(|index| {
+            let task = &self.tasks[*index];
+            // `parent` returns the root as an empty string.
+            let gets_children = parents.contains(task.path.trim_end_matches('/')) || !task.gap.is_empty();
+            gets_children && task.changes_acl()
+        });
+        indexes
+    }
+
+    /// Overwrites the znodes of the tasks that `select` returns, and returns whether the round can go on.
+    async fn overwrite(&mut self, select: fn(&Self) -> Vec<usize>) -> Result<bool, CliError> {
+        loop {
+            let outcomes = self.send(self.overwrites(select(self))).await?;
+            if outcomes.is_empty() {
+                return Ok(true);
+            }
+            if !self.record(outcomes) {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Returns the next request of each of these tasks that overwrites a znode.
+    fn overwrites(&self, indexes: Vec<usize>) -> impl Iterator<Item = (Request<'_>, Tag)> {
+        indexes.into_iter().filter_map(|index| {
             let task = &self.tasks[index];
             let step = task.next_step().filter(|step| *step != Step::Create)?;
             Some((task.request(step), (index, Purpose::Step(step))))
@@ -178,6 +218,7 @@ impl Batch<'_> {
         let task = &self.tasks[index];
         let create = task
             .next_step()
+            .filter(|step| *step == Step::Create)
             .map(|step| (task.request(step), (index, Purpose::Step(step))));
         let mut numbers = task.gap.clone();
         let skips = iter::from_fn(move || {

@@ -278,3 +278,88 @@ fn a_znode_that_changes_after_its_comparison_is_compared_again() {
     let stat = Session::open(address).exists("/t/child-000001", NO_WATCH);
     assert_eq!(stat.expect("it exists").version, 1, "it was not written twice");
 }
+
+/// All overwrites of a batch were sent before its creates, so a refused create did not protect the later lines.
+#[test]
+fn a_refused_create_stops_the_overwrites_of_later_lines() {
+    let server = start(Settings::new());
+    let tree = Shape::Siblings(150).create(&mut Session::open(server.address()), "/t");
+    stdout_of(&server, &["setAcl", "/t", "world:anyone:r"]);
+    let all = lines(&tree, "new", OPEN);
+    let (_, children) = all.split_once('\n').expect("the root has a line");
+    let root = r#"{"path":"","data":"value","acl":["world:anyone:r"]}"#;
+    let input = format!("{root}\n{{\"path\":\"/a\"}}\n{children}");
+
+    let refused = run_line(&server, "import -f - /t", &input);
+    assert_refused(&refused, "Insufficient permission : /t/a");
+    assert_contains(&refused.stderr, "later lines that were already sent");
+    assert_eq!(count_with(&server, "/t", "value"), tree.znodes());
+}
+
+#[test]
+fn a_parent_gets_its_new_acl_before_its_children_are_created() {
+    let server = start(Settings::new());
+    stdout_of(&server, &["create", "/t", "old", "world:anyone:rwa"]);
+    let tree = Shape::Siblings(3).at("/t");
+    run_line(&server, "import -f - /t", &lines(&tree, "new", OPEN)).expect_success("import");
+    assert_eq!(count_with(&server, "/t", "new"), tree.znodes());
+}
+
+/// A batch was sent without a comparison whenever the previous one had ended with a new znode.
+#[test]
+fn a_conflict_in_a_later_batch_stops_an_import() {
+    let server = start(Settings::new());
+    let mut session = Session::open(server.address());
+    for path in ["/t", "/t/z"] {
+        session.create(path, b"value", PERSISTENT).expect("the znode is new");
+    }
+    let tree = Shape::Siblings(250).at("/t");
+    let input = lines(&tree, "value", OPEN) + "{\"path\":\"/z\"}\n{\"path\":\"/z/child\"}\n";
+
+    assert_refused(&run_line(&server, "import - /t", &input), "/t/z already exists");
+    assert!(exists(&mut session, "/t/child-000249"));
+    assert!(!exists(&mut session, "/t/z/child"));
+}
+
+/// `deleteall` sent a full window at once, and so deleted almost everything although its first batch was refused.
+#[test]
+fn no_more_batches_follow_a_refused_deletion_than_precede_it() {
+    const BATCH_LEN: usize = 100;
+    let server = start(Settings::new());
+    let mut session = Session::open(server.address());
+    for batches_before in [0, 2] {
+        let root = format!("/t{batches_before}");
+        let tree = Shape::Siblings(1_500).create(&mut session, &root);
+        let protected = &tree.paths()[1 + batches_before * BATCH_LEN];
+        stdout_of(&server, &["create", &format!("{protected}/child")]);
+        stdout_of(&server, &["setAcl", protected, "world:anyone:cr"]);
+
+        assert_refused(
+            &run_cli(&server, &["deleteall", &root]),
+            "Failed to delete some node(s)",
+        );
+        let deleted = tree.znodes() - count_with(&server, &root, "value");
+        assert_eq!(deleted, 2 * batches_before * BATCH_LEN);
+    }
+}
+
+/// `rm` reported every deletion that was in flight, although the znodes were gone.
+#[test]
+fn after_a_lost_connection_rm_reports_only_the_znodes_that_remain() {
+    let server = start(Settings::new());
+    let address = server.address();
+    let tree = Shape::Siblings(50).create(&mut Session::open(address), "/t");
+    let applied = tree.paths()[2..].to_vec();
+    let proxy = start_proxy(address, opcode::DELETE, move || {
+        let mut session = Session::open(address);
+        for path in &applied {
+            session.delete(path, ANY_VERSION).expect("it exists");
+        }
+        Reply::LoseWithRequest
+    });
+
+    let line = format!("rm -f {}", tree.paths()[1..].join(" "));
+    let refused = run(&mut cli_at(&proxy, &line), LIMIT);
+    assert_refused(&refused, "/t/child-000000: the connection was lost");
+    assert_eq!(refused.stderr.matches("/t/child-").count(), 1, "{}", refused.stderr);
+}
