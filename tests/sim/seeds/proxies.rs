@@ -106,7 +106,7 @@ fn a_move_that_loses_an_identity_is_found() {
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    let known_seed = 193;
+    let known_seed = 236;
     assert_is_found(
         ProxyBug::BackdatesAuth,
         Profile::Failovers,
