@@ -66,7 +66,7 @@ fn a_repeated_write_is_found() {
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    let known_seed = 207;
+    let known_seed = 1189;
     let checks = ["session order", "exactly once", "going back"];
     assert_is_found(ProxyBug::SkipsSync, Profile::Disks, known_seed, &checks);
 }
