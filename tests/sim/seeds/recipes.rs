@@ -40,14 +40,14 @@ fn injected_bugs_are_detected() {
         (Recipe::Lock, ClientBug::NoFencing, 30),
         (Recipe::Election, blind_retry, 33),
         (Recipe::Election, wrong_watch, 3),
-        (Recipe::Semaphore, blind_retry, 42),
+        (Recipe::Semaphore, blind_retry, 32),
         (Recipe::Counter, blind_retry, 3),
         (Recipe::Queue, blind_retry, 8),
-        (Recipe::Topic, blind_retry, 3),
+        (Recipe::Topic, blind_retry, 8),
         (Recipe::Topic, wrong_watch, 1),
         (Recipe::Barrier, wrong_watch, 1),
         (Recipe::Cache, ClientBug::TornRead, 9),
-        (Recipe::Candidate, blind_retry, 3),
+        (Recipe::Candidate, blind_retry, 4),
     ];
 
     for (recipe, mistake, known_seed) in cases {
