@@ -381,3 +381,10 @@ fn a_proxy_checks_a_member_again_that_accepts_sessions_at_a_new_address() {
 fn an_observer_rejoins_under_a_leader_that_it_has_dialled_through_a_hint() {
     assert_passes(&KeeperTrial::new(Profile::Partitions, None), [2_027_010_600_945]);
 }
+
+/// A snapshot failed while another program filled the volume. Its retry delay outlasted the shortage, and blocked the
+/// snapshot that would have freed the log. Only this seed tests that.
+#[test]
+fn a_snapshot_that_failed_on_a_full_volume_does_not_delay_one_that_frees_space() {
+    assert_passes(&ensemble(Profile::Disks), [2_027_010_800_260]);
+}

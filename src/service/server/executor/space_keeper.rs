@@ -85,8 +85,8 @@ pub(crate) struct SpaceKeeper<H> {
     newest_unreadable: Cell<Option<u64>>,
     /// Whether the log waits for a snapshot that cannot begin while the tree is sent to a learner.
     waits_for_transfer: Cell<bool>,
-    /// Whether there was space for a snapshot when one was last needed. If there was not, and there is now, the next
-    /// attempt begins without the usual delay after a failure.
+    /// Whether there has been space for a snapshot ever since one was last needed. If there has not, and there is now,
+    /// the next attempt begins without the usual delay after a failure.
     last_snapshot_fitted: Cell<bool>,
 }
 
@@ -336,6 +336,11 @@ impl<H: Host> SpaceKeeper<H> {
         let Outlook {
             after_removal, rest, ..
         } = outlook;
+        // A regular snapshot can fail for lack of space while this task needs none, because no log is replaceable.
+        if !after_removal.fits_snapshot() {
+            self.last_snapshot_fitted.set(false);
+        }
+
         let has_reserve = after_removal.has_room() && !after_removal.lacks_snapshot_reserve();
         let has_obstacle = self.shared.disk_space.obstacle().is_some();
         let step = match rest {
