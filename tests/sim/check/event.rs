@@ -210,7 +210,8 @@ pub enum ProxyEvent {
     GapEnds(Zxid),
     /// It closes the connection, instead of passing on that the session has expired.
     WithholdsRefusal,
-    /// A fault that is not in the plan breaks or silences its connection to the member.
+    /// A fault that is not in the plan breaks or silences its connection to the member, or the health connections that
+    /// it needs in order to move.
     LosesMember,
 }
 

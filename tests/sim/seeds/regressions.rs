@@ -388,3 +388,9 @@ fn an_observer_rejoins_under_a_leader_that_it_has_dialled_through_a_hint() {
 fn a_snapshot_that_failed_on_a_full_volume_does_not_delay_one_that_frees_space() {
     assert_passes(&ensemble(Profile::Disks), [2_027_010_800_260]);
 }
+
+/// Faults broke the health connections again and again, while a session was waiting to move.
+#[test]
+fn a_moving_session_may_wait_anew_after_the_health_connections_have_broken() {
+    assert_passes(&ProxyTrial::new(Profile::Clocks, None), [2_027_010_800_393]);
+}

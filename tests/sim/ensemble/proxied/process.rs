@@ -192,6 +192,12 @@ impl Proxy {
             report(client, ProxyEvent::LosesMember, context);
         }
         let mut broken = self.wires.health_links_to_same_member(conn);
+        if !broken.is_empty() {
+            // A session that is waiting to move cannot use this member until it has new health connections.
+            for client in self.wires.clients_without_member() {
+                report(client, ProxyEvent::LosesMember, context);
+            }
+        }
         broken.push(conn);
         self.program.run(&mut self.wires, context);
         self.reset(broken, context);

@@ -113,6 +113,13 @@ impl Wires {
         self.links.get(&conn)?.client
     }
 
+    /// Returns the clients' connections for which the proxy has no connection to a member.
+    pub(crate) fn clients_without_member(&self) -> Vec<StreamId> {
+        let has_member = |client: StreamId| self.links.values().any(|link| link.client == Some(client));
+        let clients = self.clients.keys().copied();
+        clients.filter(|client| !has_member(*client)).collect()
+    }
+
     /// Returns the health connections to the member of a session's connection.
     pub fn health_links_to_same_member(&self, conn: StreamId) -> Vec<StreamId> {
         if !self.carries_session(conn) {
