@@ -13,6 +13,8 @@ use crate::origin::HeldData;
 const NOTHING: i64 = i64::MIN;
 /// The zxid of an abstaining server, which has no data and is not allowed to start empty.
 pub(crate) const ABSTAINING: i64 = -1;
+/// The epoch in a query of `recover`, with which its vote loses to every other one.
+pub const QUERY_EPOCH: i64 = -1;
 
 /// A proposed leader and the end of its history. Votes are ordered by preference: epoch, then zxid, then sid.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -34,7 +34,7 @@ use zab::config::EnsembleConfig;
 use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::electorate::Electorate;
 use zab::origin::HeldData;
-use zab::vote::{NOTIFICATION_VERSION, Notification, PeerState, Vote};
+use zab::vote::{NOTIFICATION_VERSION, Notification, PeerState, QUERY_EPOCH, Vote};
 
 use crate::report::{Report, has_no_data};
 
@@ -117,6 +117,8 @@ struct Voter {
     /// The election round of the next query. It is 0 until the voter has reported its own round.
     round: i64,
     answer: Option<Answer>,
+    /// Its abstention before the second query. That is its answer if it gives no other, as up to version 0.5.0.
+    abstention: Option<Notification>,
     /// The number of consecutive connection attempts that found it unreachable.
     unreachable_dials: usize,
     /// Why its last connection was closed or could not be established.
@@ -239,6 +241,9 @@ impl<'l> VoterPoll<'l> {
         if let Some(answer) = &voter.answer {
             return answer.clone();
         }
+        if let Some(abstention) = &voter.abstention {
+            return Ok(abstention.clone());
+        }
         let cause = voter.close_reason.as_deref().unwrap_or("timed out");
         Err(Report::Unresponsive(cause.into()))
     }
@@ -255,9 +260,8 @@ impl<'l> VoterPoll<'l> {
     fn send_query(&mut self, sid: Sid, round: i64) {
         let notification = Notification {
             state: PeerState::Looking,
-            // The negative epoch makes this vote lose to every other one.
             vote: Vote {
-                epoch: -1,
+                epoch: QUERY_EPOCH,
                 zxid: Zxid::ZERO.to_wire(),
                 leader: self.me.to_u64().cast_signed(),
             },
@@ -281,8 +285,11 @@ impl<'l> VoterPoll<'l> {
             return;
         };
         let answers_second_query = voter.round > 0 && notification.round >= voter.round;
-        // A voter that has a leader, or has no data, would give the same answer to a second query.
-        let needs_no_second_query = notification.state != PeerState::Looking || has_no_data(&notification);
+        // A voter that has a leader, or has no data, would give the same answer to a second query. One that abstains
+        // although it holds data may only be yielding, and then reports its history.
+        let may_yield = notification.is_ringkeeper && notification.holds != HeldData::Nothing;
+        let is_empty = has_no_data(&notification) && !may_yield;
+        let needs_no_second_query = notification.state != PeerState::Looking || is_empty;
         if needs_no_second_query || answers_second_query {
             voter.answer = Some(Ok(notification));
         } else if voter.round == 0 {
@@ -291,6 +298,7 @@ impl<'l> VoterPoll<'l> {
             let next_round = notification.round.saturating_add(1);
             voter.round = next_round.max(1);
             voter.answer = None;
+            voter.abstention = Some(notification).filter(has_no_data);
             self.ask(from);
         }
     }

@@ -259,6 +259,9 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     assert_refuses(&ensemble, 1, "running members that have data (1, 3)");
     ensemble.kill(0);
     assert_refuses(&ensemble, 1, "member 3 is further ahead");
+    // Regression: a member that has heard only a minority for this long yields, and was taken for one without data.
+    thread::sleep(Duration::from_secs(3));
+    assert_refuses(&ensemble, 1, "member 3 is further ahead");
 
     // Member 2 now votes for member 3. That vote must not count once member 3 is gone.
     spawn_until_looking(&mut ensemble, 1);

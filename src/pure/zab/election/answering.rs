@@ -10,7 +10,7 @@ use ids::{Millis, Sid};
 
 use super::{Election, ElectionAction};
 use crate::config::EnsembleConfig;
-use crate::vote::{Notification, PeerState};
+use crate::vote::{Notification, PeerState, QUERY_EPOCH};
 
 /// The maximum number of replies to non-voters per second. Without it, two servers that each consider the other a
 /// non-voter would reply to each other forever. It is enough for a few hundred observers that lose their leader at
@@ -131,6 +131,14 @@ impl Election {
         // This server replies only if it is a voter. Voters answer every notification of a non-voter, so otherwise the
         // exchange would never end.
         let may_reply = notification.state == PeerState::Looking && self.electorate.is_voter(self.me);
+        // A server that abstains joins no round, so it answers a query in the query's round. If it only yields, it
+        // reports its history, because it must not be taken for a server without data.
+        let withholds_history = self.yields_with.is_some() || self.proposal.is_abstention();
+        if may_reply && notification.vote.epoch == QUERY_EPOCH && withholds_history {
+            let history = self.yields_with.map(|history| self.initial_vote(history));
+            let round = self.round.max(notification.round);
+            return self.send(from, history.unwrap_or(self.proposal), round, out);
+        }
         if may_reply && notification.round < self.round {
             self.send(from, self.proposal, self.round, out);
         }
