@@ -30,6 +30,10 @@ const NODES: usize = 200;
 const OUTSTANDING: usize = 100;
 /// The bytes that overwrite part of the log. They are neither zeros nor anything that a server writes.
 const DAMAGE: [u8; 64] = [0xa5; 64];
+/// The first bytes of a batch in the log.
+const BATCH_MAGIC: &[u8] = b"RKB1";
+/// Each batch starts at a multiple of this offset.
+const BATCH_ALIGNMENT: usize = 8;
 
 /// Returns the path of the Ringkeeper binary.
 pub(crate) fn binary() -> PathBuf {
@@ -81,15 +85,19 @@ fn node(number: usize) -> String {
     format!("/node{number:03}")
 }
 
-/// Overwrites the middle of the first segment's contents. Returns the segment's path and the damaged offset.
+/// Overwrites the header of the log's middle batch. Returns its segment's path and the damaged offset.
+///
+/// A fixed place would not do: on a slow disk, the log starts a second segment early, and leaves gaps between batches.
 pub(crate) fn damage_log(server: &Server) -> (PathBuf, u64) {
-    let path = log_files(server, "segment.").remove(0);
-    let bytes = fs::read(&path).expect("the file is readable");
-    let used = bytes
-        .iter()
-        .rposition(|byte| *byte != 0)
-        .expect("something was written");
-    let offset = used as u64 / 2;
+    let mut batches = Vec::new();
+    for path in log_files(server, "segment.") {
+        let bytes = fs::read(&path).expect("the file is readable");
+        let offsets = (0..bytes.len()).step_by(BATCH_ALIGNMENT);
+        for offset in offsets.filter(|&offset| bytes[offset..].starts_with(BATCH_MAGIC)) {
+            batches.push((path.clone(), offset as u64));
+        }
+    }
+    let (path, offset) = batches.swap_remove(batches.len() / 2);
 
     let file = fs::File::options()
         .write(true)
@@ -118,13 +126,13 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     let advice = format!("ringkeeper repair {}", server.config_path().display());
     assert_refused(&refused, &advice);
 
-    // The reported offset is the start of the record or batch in which the damage begins.
+    // The reported offset is the end of the last intact batch, which a gap may follow.
     let location = format!("{} at byte ", path.display());
     let offset = number_after(&refused.stderr, &location);
     assert!(offset <= damaged_at, "damaged at {damaged_at}, found at {offset}");
-    let batch_len_max = 4096;
+    let gap_len_max = 4096;
     assert!(
-        damaged_at - offset < batch_len_max,
+        damaged_at - offset < gap_len_max,
         "damaged at {damaged_at}, found at {offset}"
     );
 
