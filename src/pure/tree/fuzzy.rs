@@ -22,7 +22,6 @@ use crate::fixture::Server;
 use crate::loader::{SnapshotSource, TreeLoader};
 use crate::model::ops::{CreateOp, Op, Step, prepare, steps};
 use crate::model::reference::{child_path, model_of};
-use crate::quota::usage::Usage;
 use crate::request::{CreateKind, NO_TTL, mode};
 use crate::tree::{Tree, TreeOptions};
 use crate::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
@@ -408,7 +407,7 @@ fn a_replayed_delete_subtracts_children_from_the_quota() {
         path: "/zookeeper/quota/q".into(),
     };
     apply_all(&mut server.tree, &[txn(51, delete_quota)]);
-    assert!(server.tree.check_quota("/q/x", Usage::of_create(1)).is_ok());
+    assert_eq!(server.tree.quotas().paths().deepest("/q/x"), None);
     assert_eq!(
         server.tree.quotas_from("").next(),
         None,

@@ -15,6 +15,7 @@ mod length;
 mod multi;
 mod node;
 mod pending;
+mod quota;
 mod subtree;
 
 use alloc::boxed::Box;
@@ -168,7 +169,7 @@ impl Prep {
     ) -> Option<Txn> {
         let is_new_request = self.unfinished.is_none();
         if is_new_request {
-            self.begin(tree, cx.zxid);
+            self.begin(tree, cx);
         }
 
         let op = match request {
@@ -216,10 +217,11 @@ impl Prep {
         self.pending.overlay()
     }
 
-    fn begin(&mut self, tree: &Tree, zxid: Zxid) {
+    fn begin(&mut self, tree: &Tree, cx: &PrepContext<'_>) {
+        let zxid = cx.zxid;
         assert!(zxid > self.last_zxid && zxid > tree.last_zxid(), "zxids must increase");
         self.last_zxid = zxid;
-        self.pending.begin_request(tree);
+        self.pending.begin_request(tree, cx.settings);
     }
 
     /// Begins or continues a multi. Returns `None` if `steps` run out. A failed multi is also a multi transaction,

@@ -15,7 +15,6 @@ use ids::{Epoch, SessionId, Zxid};
 use crate::acl::AclList;
 use crate::apply::{Applier, OpResult, TxnHeader};
 pub use crate::built_in::CONFIG;
-use crate::code::Code;
 use crate::digest::DigestCheck;
 use crate::effects::Effects;
 use crate::epoch_start::EpochStart;
@@ -24,7 +23,7 @@ use crate::history::History;
 use crate::node_hashes::{NodeHasher, NodeHashes};
 pub use crate::options::TreeOptions;
 use crate::password::{PasswordKind, SessionPassword};
-use crate::quota::usage::{Quotas, Usage};
+use crate::quota::usage::Quotas;
 pub use crate::session_table::LastResume;
 use crate::session_table::SessionTable;
 use crate::store::NodeStore;
@@ -205,12 +204,9 @@ impl Tree {
         self.quotas.paths().iter_from(first)
     }
 
-    /// Checks that a write which adds `added` at `path` keeps the hard limits of its quota.
-    ///
-    /// # Errors
-    /// `QuotaExceeded`.
-    pub(crate) fn check_quota(&self, path: &str, added: Usage) -> Result<(), Code> {
-        self.quotas.check(&self.store, path, added)
+    /// Returns the quotas.
+    pub(crate) fn quotas(&self) -> &Quotas {
+        &self.quotas
     }
 
     /// Returns whether any node from a leader's snapshot still lacks its ACL list. Such a node is inaccessible until

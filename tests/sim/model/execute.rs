@@ -67,8 +67,8 @@ impl Caller<'_> {
 
     /// Predicts a write to znodes that follows the state `before`.
     ///
-    /// `applied` is the state that the leader had applied when it prepared the write. The leader checks quotas and the
-    /// limit on ephemerals against that state, so those checks ignore the writes in flight.
+    /// `applied` is the state that the leader had applied when it prepared the write. The leader takes the limits of
+    /// quotas, and the number of a session's ephemerals, from that state.
     pub fn write(self, request: &Request, before: &State, applied: &State, stamp: Stamp) -> Prediction {
         let ops = match request {
             Request::One(op) => std::slice::from_ref(op),
@@ -379,7 +379,8 @@ impl Write<'_> {
     }
 
     fn check_quota(&self, path: &str, added: Usage) -> Result<(), i32> {
-        let is_exceeded = self.caller.limits.enforces_quota && limits::exceeds_quota(self.applied, path, added);
+        let is_enforced = self.caller.limits.enforces_quota;
+        let is_exceeded = is_enforced && limits::exceeds_quota(&self.state, self.applied, path, added);
         if is_exceeded { Err(QUOTA_EXCEEDED) } else { Ok(()) }
     }
 

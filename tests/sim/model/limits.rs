@@ -112,12 +112,14 @@ pub(super) fn usage_after_change(state: &State, path: &str) -> Option<(Path, Dat
     Some((usage_path, Data::of(text.as_bytes())))
 }
 
-/// Returns whether a hard quota forbids the `added` usage at `path`.
-pub(super) fn exceeds_quota(state: &State, path: &str, added: Usage) -> bool {
-    let Some(covered) = covering_quota(state, path) else {
+/// Returns whether a hard quota forbids the `added` usage at `path` in `state`. The quotas are those of `applied`.
+pub(super) fn exceeds_quota(state: &State, applied: &State, path: &str, added: Usage) -> bool {
+    let Some(covered) = covering_quota(applied, path) else {
         return false;
     };
-    let znode = state.get(&quota_path(covered, QUOTA_LIMITS)).expect("the quota exists");
+    let znode = applied
+        .get(&quota_path(covered, QUOTA_LIMITS))
+        .expect("the quota exists");
     let limits = String::from_utf8_lossy(znode.data.bytes());
     let exceeds = |key: &str, used: i64, added: i64| match parse_limit(&limits, key) {
         // A negative limit is not set.

@@ -136,6 +136,33 @@ fn a_session_has_a_limited_number_of_ephemerals() {
     });
 }
 
+/// Regression: the leader counted only applied writes, so all of these creates succeeded.
+#[test]
+fn pipelined_creates_stop_at_a_hard_quota() {
+    for_seeds(2, |seed| {
+        let (ensemble, leader) = start(seed, &["enforceQuota=true"]);
+        let mut session = ensemble.session((leader + 1) % 3);
+        for (path, data) in [
+            ("/q", ""),
+            ("/zookeeper/quota/q", ""),
+            ("/zookeeper/quota/q/zookeeper_limits", "countHardLimit=4"),
+            ("/zookeeper/quota/q/zookeeper_stats", "count=0,bytes=0"),
+        ] {
+            session.create(path, data.as_bytes(), PERSISTENT).expect("it is new");
+        }
+
+        for number in 0..10 {
+            let create = request::create(&format!("/q/{number}"), None, PERSISTENT);
+            session.send(opcode::CREATE, &create);
+        }
+        for number in 0..10 {
+            // The quota also counts `/q`.
+            let expected = if number < 3 { code::OK } else { code::QUOTA_EXCEEDED };
+            assert_eq!(session.receive_reply().expect("it stays open").err, expected);
+        }
+    });
+}
+
 /// Regression: the server closed the connection instead of returning an error, so the client could not report the
 /// cause.
 #[test]

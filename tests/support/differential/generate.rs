@@ -203,10 +203,14 @@ impl Generator {
         ops.into_iter().map(|op| self.intact_request(op)).collect()
     }
 
-    /// Picks a znode, and returns the creates of its quota nodes and their parents. There are none for the root.
+    /// Picks a znode, and returns the creates of its quota nodes and their parents. There may be none.
     fn quota_creates(&mut self) -> Vec<Op> {
         let path = self.model.existing(&mut self.random);
         let mut ops = Vec::new();
+        // Such a quota would cover the multis that set later ones, which ZooKeeper counts differently.
+        if self.profile.enforce_quota && path.starts_with("/zookeeper") {
+            return ops;
+        }
         let mut quota_path = "/zookeeper/quota".to_owned();
         for name in path.split('/').filter(|name| !name.is_empty()) {
             quota_path = format!("{quota_path}/{name}");

@@ -83,10 +83,8 @@ pub(super) fn create(
     if flags.ephemeral {
         check_ephemeral_limit(tree, cx, &final_path)?;
     }
-    if cx.settings.enforce_quota {
-        let data_len = create.data.map_or(0, <[u8]>::len);
-        tree.check_quota(&final_path, Usage::of_create(data_len))?;
-    }
+    let data_len = create.data.map_or(0, <[u8]>::len);
+    pending.check_quota(tree, &final_path, Usage::of_create(data_len))?;
 
     let txn = CreateTxn {
         kind: create.kind,

@@ -75,10 +75,8 @@ pub(super) fn set_data(
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
     cx.check_permission(tree, &node.state, perms::WRITE)?;
 
-    if cx.settings.enforce_quota {
-        let new_len = data.map_or(0, <[u8]>::len);
-        tree.check_quota(path, Usage::of_resize(node.state.data_len, new_len))?;
-    }
+    let new_len = data.map_or(0, <[u8]>::len);
+    pending.check_quota(tree, path, Usage::of_resize(node.state.data_len, new_len))?;
     let version = next_version(node.state.stat.version, version)?;
 
     pending.record_set_data(tree, cx, &node, data, version);

@@ -3,19 +3,21 @@
 //! The `record_*` methods change this state exactly as applying the operation will change the tree. They make no
 //! checks.
 //!
-//! Invariant: the overlay, the digest and the growth describe the same transactions. `roll_back` removes the request
-//! that is being prepared from all three.
+//! Invariant: the overlay, the digest, the growth and the usage of quotas describe the same transactions. `roll_back`
+//! removes the request that is being prepared from all four.
 
 use ids::Zxid;
 
 use super::growth::{Growth, Pool};
-use super::{EXPANSION_MAX_BYTES, PrepContext};
+use super::quota::PendingUsage;
+use super::{EXPANSION_MAX_BYTES, PrepContext, PrepSettings};
 use crate::acl::{AclEntry, AclList};
 use crate::built_in::CONFIG_VERSION;
 use crate::code::Code;
 use crate::index::short_hash;
 use crate::node_hashes::{ChangedNode, DigestChange, NodeHashes};
 use crate::overlay::{NodeState, Overlay, PendingAcl};
+use crate::quota::usage::Usage;
 use crate::scheme::Schemes;
 use crate::tree::Tree;
 use crate::txn::CreateTxn;
@@ -26,6 +28,7 @@ use crate::{acl_table, digest};
 pub(super) struct PendingState {
     overlay: Overlay,
     growth: Growth,
+    usage: PendingUsage,
     /// The tree's digest after all prepared transactions.
     digest: u64,
     /// The hashes of the node that the last transaction creates or changes, if it affects a single node.
@@ -65,7 +68,8 @@ impl PreparedNode<'_> {
 
 impl PendingState {
     /// Resets what belongs to a single request.
-    pub(super) fn begin_request(&mut self, tree: &Tree) {
+    pub(super) fn begin_request(&mut self, tree: &Tree, settings: &PrepSettings) {
+        self.usage.set_enforced(settings.enforce_quota);
         self.expansion_left = EXPANSION_MAX_BYTES;
         self.hashes = None;
         if self.overlay.is_empty() {
@@ -82,6 +86,7 @@ impl PendingState {
     pub(super) fn roll_back(&mut self, zxid: Zxid, digest_before: u64) {
         self.overlay.roll_back(zxid);
         self.growth.forget_request();
+        self.usage.roll_back(zxid);
         self.digest = digest_before;
         self.hashes = None;
     }
@@ -90,6 +95,7 @@ impl PendingState {
     #[inline]
     pub(super) fn expire(&mut self, zxid: Zxid) -> u64 {
         self.growth.expire(zxid);
+        self.usage.expire(zxid);
         self.overlay.expire(zxid)
     }
 
@@ -118,6 +124,12 @@ impl PendingState {
     /// Returns whether the current request keeps the tree within its memory limit, or does not grow it.
     pub(super) fn fits_in_memory(&mut self, tree: &Tree, cx: &PrepContext<'_>) -> bool {
         self.growth.fits(tree, cx.settings.data_limit_bytes)
+    }
+
+    /// Checks that a write which adds `added` at `path` keeps the hard limits of its quota, if those are enforced.
+    #[inline]
+    pub(super) fn check_quota(&mut self, tree: &Tree, path: &str, added: Usage) -> Result<(), Code> {
+        self.usage.check(tree, path, added)
     }
 
     /// Looks up a node's state after all prepared transactions.
@@ -188,6 +200,8 @@ impl PendingState {
         let state = created_state(tree, cx, txn);
         let owner = state.stat.ephemeral_owner;
         self.growth.resize(tree, &txn.path, owner, None, Some(state.data_len));
+        let added = Usage::of_create(state.data_len);
+        self.usage.record(tree, cx.zxid, &txn.path, added);
         if let PendingAcl::List(list) = &state.acl {
             self.growth.use_acl(tree, list, Pool::of_owner(tree, owner));
         }
@@ -222,6 +236,8 @@ impl PendingState {
         self.subtract_digest(tree, node);
         self.growth
             .resize(tree, node.path, owner, Some(node.state.data_len), None);
+        let added = Usage::of_delete(node.state.data_len);
+        self.usage.record(tree, zxid, node.path, added);
         self.overlay
             .put(tree.options().owners, node.path, node.hash, zxid, None);
     }
@@ -240,6 +256,8 @@ impl PendingState {
         let new_len = data.map_or(0, <[u8]>::len);
         let owner = node.state.stat.ephemeral_owner;
         self.growth.resize(tree, node.path, owner, Some(old_len), Some(new_len));
+        let added = Usage::of_resize(old_len, new_len);
+        self.usage.record(tree, cx.zxid, node.path, added);
 
         let mut after = node.state.clone();
         after.stat.version = version;

@@ -19,6 +19,7 @@ pub(crate) struct QuotaPaths {
     covered: HashTable<Box<str>>,
     /// The same paths, in an order in which a scan can resume.
     sorted: BTreeSet<Box<str>>,
+    version: u64,
 }
 
 impl QuotaPaths {
@@ -32,6 +33,11 @@ impl QuotaPaths {
         self.covered.is_empty()
     }
 
+    /// Returns a number that changes whenever the set does.
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
     /// Adds a path, unless it is present.
     pub(super) fn insert(&mut self, path: &str) {
         let hash = Self::hash(path);
@@ -40,6 +46,7 @@ impl QuotaPaths {
             .entry(hash, |covered| **covered == *path, |covered| Self::hash(covered));
         entry.or_insert_with(|| path.into());
         self.sorted.insert(path.into());
+        self.version += 1;
     }
 
     /// Removes a path, if it is present.
@@ -47,6 +54,7 @@ impl QuotaPaths {
         if let Ok(covered) = self.covered.find_entry(Self::hash(path), |covered| **covered == *path) {
             covered.remove();
             self.sorted.remove(path);
+            self.version += 1;
         }
     }
 

@@ -5,6 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::{Add, Neg};
 
 use probe::Probe;
 
@@ -15,7 +16,7 @@ use crate::store::{NewData, NodeStore};
 use crate::znode::NodeId;
 
 /// An amount of nodes and data, or a change of it.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Usage {
     count: i64,
     bytes: i64,
@@ -39,16 +40,36 @@ impl Usage {
         }
     }
 
-    fn of_delete(data_len: usize) -> Usage {
-        Usage {
-            count: -1,
-            bytes: -(data_len as i64),
-        }
+    /// Returns what deleting a node adds, which is negative.
+    pub(crate) fn of_delete(data_len: usize) -> Usage {
+        -Usage::of_create(data_len)
     }
 
     fn to_stats(self) -> QuotaText<'static> {
         QuotaText {
             pairs: BTreeMap::from([(COUNT, self.count), (BYTES, self.bytes)]),
+        }
+    }
+}
+
+impl Add for Usage {
+    type Output = Usage;
+
+    fn add(self, other: Usage) -> Usage {
+        Usage {
+            count: self.count + other.count,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+impl Neg for Usage {
+    type Output = Usage;
+
+    fn neg(self) -> Usage {
+        Usage {
+            count: -self.count,
+            bytes: -self.bytes,
         }
     }
 }
@@ -102,15 +123,12 @@ impl Quotas {
         }
     }
 
-    /// Checks the hard limits for a write that adds `added` at `path`. As in ZooKeeper, it uses the applied usage plus
-    /// this request, and ignores writes in flight.
+    /// Checks the hard limits of the quota at `covered`, for a write that adds `added` after writes in flight that add
+    /// `pending`.
     ///
     /// # Errors
     /// `QuotaExceeded`.
-    pub(crate) fn check(&self, store: &NodeStore, path: &str, added: Usage) -> Result<(), Code> {
-        let Some(covered) = self.paths.deepest(path) else {
-            return Ok(());
-        };
+    pub(crate) fn check(store: &NodeStore, covered: &str, pending: Usage, added: Usage) -> Result<(), Code> {
         let limits_id = store.nodes().find(&format!("{ROOT}{covered}/{LIMITS}"));
         let stats_id = store.nodes().find(&stats_path(covered));
         let (Some(limits_id), Some(stats_id)) = (limits_id, stats_id) else {
@@ -119,8 +137,10 @@ impl Quotas {
 
         let limits = read_text(store, limits_id).unwrap_or_default();
         let stats = read_stats(store, stats_id);
-        let exceeds_count = exceeds(stats.count(), added.count, limits.count_hard_limit());
-        let exceeds_bytes = exceeds(stats.bytes(), added.bytes, limits.byte_hard_limit());
+        let used_count = stats.count().saturating_add(pending.count);
+        let used_bytes = stats.bytes().saturating_add(pending.bytes);
+        let exceeds_count = exceeds(used_count, added.count, limits.count_hard_limit());
+        let exceeds_bytes = exceeds(used_bytes, added.bytes, limits.byte_hard_limit());
         if exceeds_count || exceeds_bytes {
             Probe::QuotaRejectsWrite.reach();
             return Err(Code::QuotaExceeded);

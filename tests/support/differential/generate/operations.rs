@@ -313,6 +313,12 @@ impl Generator {
     fn multi(&mut self) -> Op {
         // These are the weights of zero to five operations.
         let count = self.random.weighted(&[5, 25, 30, 20, 10, 10]);
+        // ZooKeeper does not count the earlier operations of a multi towards a hard quota.
+        let count = if self.profile.enforce_quota {
+            count.min(1)
+        } else {
+            count
+        };
         let ops = (0..count).map(|_| self.choose(&MULTI_OPS)).collect();
         Op::Multi {
             opcode: opcode::MULTI,

@@ -77,6 +77,73 @@ fn hard_limits_refuse_only_when_enforced() {
     server.ok(&create_data("/a/3", Some(b"1234567890")));
 }
 
+/// Returns a server that enforces a quota of three nodes and ten bytes on the empty node `/a`.
+fn with_hard_quota() -> Server {
+    let mut server = Server::new();
+    server.settings.enforce_quota = true;
+    server.ok(&create_data("/a", None));
+    set_quota(&mut server, "/a", HARD_LIMITS);
+    server
+}
+
+const HARD_LIMITS: &str = "count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=3";
+const OVER_QUOTA: TxnOp = TxnOp::Error(Code::QuotaExceeded.to_i32());
+
+/// Regression: only applied writes counted, so a client that pipelined its writes exceeded the quota.
+#[test]
+fn writes_in_flight_count_once_towards_a_hard_limit() {
+    let mut server = with_hard_quota();
+    let requests = [
+        create_data("/a/1", Some(b"123456")),
+        create_data("/a/2", Some(b"12345")),
+        create_data("/a/2", None),
+        create_data("/a/3", None),
+        set("/a/2", "12345", ANY_VERSION),
+        delete("/a/1", ANY_VERSION),
+        set("/a/2", "12345", ANY_VERSION),
+    ];
+    let txns = requests.map(|request| server.prepare(&request));
+    let refused = txns.each_ref().map(|txn| txn.op == OVER_QUOTA);
+    assert_eq!(refused, [false, true, false, true, true, false, false]);
+
+    for txn in txns {
+        server.apply(txn);
+    }
+    server.ok(&create_data("/a/3", Some(b"12345")));
+    server.fails(&create_data("/a/4", None), Code::QuotaExceeded);
+}
+
+#[test]
+fn earlier_operations_of_a_multi_count_unless_it_fails() {
+    let mut server = with_hard_quota();
+    let empty = |path| create_data(path, None);
+    let result = server.run(&multi([empty("/a/1"), empty("/a/2"), empty("/a/3")]));
+    assert_eq!(
+        multi_codes(&result),
+        wire_codes([Code::Ok, Code::Ok, Code::QuotaExceeded])
+    );
+
+    server.prepare(&multi([empty("/a/1"), empty("/a/2"), empty("/a/3")]));
+    assert_ne!(server.prepare(&empty("/a/1")).op, OVER_QUOTA);
+}
+
+#[test]
+fn a_new_quota_counts_the_writes_that_were_prepared_before_it_was_applied() {
+    let mut server = Server::new();
+    server.settings.enforce_quota = true;
+    server.ok(&create_data("/a", None));
+    let quota = server.prepare(&multi([
+        create("/zookeeper/quota/a"),
+        create_data("/zookeeper/quota/a/zookeeper_limits", Some(HARD_LIMITS.as_bytes())),
+        create("/zookeeper/quota/a/zookeeper_stats"),
+    ]));
+    server.prepare(&create_data("/a/1", None));
+    server.apply(quota);
+
+    assert_ne!(server.prepare(&create_data("/a/2", None)).op, OVER_QUOTA);
+    assert_eq!(server.prepare(&create_data("/a/3", None)).op, OVER_QUOTA);
+}
+
 /// In ZooKeeper, each of these either crashes the server permanently or makes every write in the subtree fail.
 #[test]
 fn odd_quota_nodes_do_no_harm() {
