@@ -176,7 +176,7 @@ impl Prep {
             Request::Multi(requests) => self.continue_multi(tree, cx, requests, steps)?,
             _ => prepare_request(&mut self.pending, tree, cx, request).unwrap_or_else(TxnOp::rejected),
         };
-        self.pending.commit(cx.zxid);
+        self.pending.commit(tree, cx.zxid);
 
         let has_digest = tree.options().digest && !op.is_error();
         let digest = has_digest.then_some(self.pending.digest());

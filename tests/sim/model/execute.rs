@@ -37,6 +37,21 @@ pub struct Prediction {
     pub state: State,
 }
 
+impl Prediction {
+    /// Predicts that the operation at `index` of `op_count` fails with `code`. In a failed multi, every operation has
+    /// an error code: those before the failed one have `OK`, and those after it `RUNTIME_INCONSISTENCY`.
+    fn failure(op_count: usize, index: usize, code: i32, before: &State) -> Prediction {
+        let mut results = vec![Err(OK); index];
+        results.push(Err(code));
+        results.resize(op_count, Err(RUNTIME_INCONSISTENCY));
+        Prediction {
+            results,
+            edits: None,
+            state: before.clone(),
+        }
+    }
+}
+
 impl Caller<'_> {
     /// Predicts the results of a read. The results of operations on watches depend on the connection instead of the
     /// state, so this function predicts success for them.
@@ -80,28 +95,25 @@ impl Caller<'_> {
         let mut write = Write {
             caller: self,
             state: before.clone(),
+            before,
             applied,
             stamp,
             is_batched,
             edits: Vec::new(),
+            operation: 0,
+            growing: Vec::new(),
         };
 
         let mut results = Vec::new();
         for op in ops {
-            let result = write.execute(op);
-            if let Err(code) = result {
-                // In a failed multi, every operation has an error code. The operations before the failed one have `OK`,
-                // and those after it have `RUNTIME_INCONSISTENCY`.
-                results.fill(Err(OK));
-                results.push(Err(code));
-                results.resize(ops.len(), Err(RUNTIME_INCONSISTENCY));
-                return Prediction {
-                    results,
-                    edits: None,
-                    state: before.clone(),
-                };
+            write.operation = results.len();
+            match write.execute(op) {
+                Ok(output) => results.push(Ok(output)),
+                Err(code) => return Prediction::failure(ops.len(), results.len(), code, before),
             }
-            results.push(result);
+        }
+        if let Some(index) = write.exceeding_operation() {
+            return Prediction::failure(ops.len(), index, QUOTA_EXCEEDED, before);
         }
         Prediction {
             results,
@@ -203,11 +215,16 @@ impl Caller<'_> {
 struct Write<'a> {
     caller: Caller<'a>,
     state: State,
+    before: &'a State,
     applied: &'a State,
     stamp: Stamp,
     /// Whether it has several operations.
     is_batched: bool,
     edits: Vec<Edit>,
+    /// The position of the current operation.
+    operation: usize,
+    /// The operations that have added a znode or bytes, each with its path.
+    growing: Vec<(usize, Path)>,
 }
 
 impl Write<'_> {
@@ -378,10 +395,27 @@ impl Write<'_> {
         self.caller.limits.ephemerals.is_some_and(|max| owned as u64 >= max)
     }
 
-    fn check_quota(&self, path: &str, added: Usage) -> Result<(), i32> {
-        let is_enforced = self.caller.limits.enforces_quota;
-        let is_exceeded = is_enforced && limits::exceeds_quota(&self.state, self.applied, path, added);
-        if is_exceeded { Err(QUOTA_EXCEEDED) } else { Ok(()) }
+    fn check_quota(&mut self, path: &str, added: Usage) -> Result<(), i32> {
+        if !self.caller.limits.enforces_quota {
+            return Ok(());
+        }
+        if limits::exceeds_quota(self.before, self.applied, path, added) {
+            return Err(QUOTA_EXCEEDED);
+        }
+        if added.count > 0 || added.bytes > 0 {
+            self.growing.push((self.operation, path.into()));
+        }
+        Ok(())
+    }
+
+    /// Returns the last operation that adds to a quota which the whole write exceeds.
+    fn exceeding_operation(&self) -> Option<usize> {
+        let is_exceeded = |path: &str| {
+            let added = limits::growth(self.before, &self.state, self.applied, path);
+            limits::exceeds_quota(self.before, self.applied, path, added)
+        };
+        let (operation, _) = self.growing.iter().rfind(|(_, path)| is_exceeded(path))?;
+        Some(*operation)
     }
 
     fn permitted(&self, path: &str, wanted: i32) -> Result<&Znode, i32> {

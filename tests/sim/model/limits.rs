@@ -131,6 +131,19 @@ pub(super) fn exceeds_quota(state: &State, applied: &State, path: &str, added: U
     exceeds("countHardLimit=", used.count, added.count) || exceeds("byteHardLimit=", used.bytes, added.bytes)
 }
 
+/// Returns by how much the usage of the quota for `path` is higher `after` a write than `before` it.
+pub(super) fn growth(before: &State, after: &State, applied: &State, path: &str) -> Usage {
+    let Some(covered) = covering_quota(applied, path) else {
+        return Usage { count: 0, bytes: 0 };
+    };
+    let old = usage(before, covered);
+    let new = usage(after, covered);
+    Usage {
+        count: (new.count - old.count).max(0),
+        bytes: (new.bytes - old.bytes).max(0),
+    }
+}
+
 /// Returns the path of one of a quota's two znodes.
 pub fn quota_path(covered: &str, name: &str) -> Path {
     format!("{QUOTA_ROOT}{covered}/{name}").into()

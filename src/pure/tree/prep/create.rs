@@ -84,7 +84,7 @@ pub(super) fn create(
         check_ephemeral_limit(tree, cx, &final_path)?;
     }
     let data_len = create.data.map_or(0, <[u8]>::len);
-    pending.check_quota(tree, &final_path, Usage::of_create(data_len))?;
+    pending.usage().check(tree, &final_path, Usage::of_create(data_len))?;
 
     let txn = CreateTxn {
         kind: create.kind,

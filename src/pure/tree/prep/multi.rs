@@ -76,6 +76,7 @@ impl PartialMulti {
         steps: &mut usize,
     ) -> Result<Progress, Code> {
         while self.ops.len() < requests.len() {
+            pending.usage().begin_operation(self.ops.len());
             let growth_before = pending.request_growth_bytes();
             let Some(op) = self.prepare_next(pending, tree, cx, requests, steps)? else {
                 return Ok(Progress::OutOfSteps);
@@ -97,9 +98,12 @@ impl PartialMulti {
             self.ops.push(op);
         }
 
+        // `into_failure` blames the first request without an operation, so drop the operations from the culprit on.
+        if let Some(index) = pending.usage().exceeding_operation(tree) {
+            self.ops.truncate(index);
+            return Err(Code::QuotaExceeded);
+        }
         if !pending.fits_in_memory(tree, cx) {
-            // Report the last request that grows the tree as the one that failed. `into_failure` blames the first
-            // request without an operation, so drop the operations from that request on.
             self.ops.truncate(self.last_growing);
             return Err(Code::SystemError);
         }

@@ -76,7 +76,9 @@ pub(super) fn set_data(
     cx.check_permission(tree, &node.state, perms::WRITE)?;
 
     let new_len = data.map_or(0, <[u8]>::len);
-    pending.check_quota(tree, path, Usage::of_resize(node.state.data_len, new_len))?;
+    pending
+        .usage()
+        .check(tree, path, Usage::of_resize(node.state.data_len, new_len))?;
     let version = next_version(node.state.stat.version, version)?;
 
     pending.record_set_data(tree, cx, &node, data, version);

@@ -78,15 +78,16 @@ impl PendingState {
     }
 
     /// Counts the current request as the pending transaction `zxid`.
-    pub(super) fn commit(&mut self, zxid: Zxid) {
+    pub(super) fn commit(&mut self, tree: &Tree, zxid: Zxid) {
         self.growth.commit(zxid);
+        self.usage.commit(tree, zxid);
     }
 
     /// Cancels the changes of the current request, which has `zxid`.
     pub(super) fn roll_back(&mut self, zxid: Zxid, digest_before: u64) {
         self.overlay.roll_back(zxid);
         self.growth.forget_request();
-        self.usage.roll_back(zxid);
+        self.usage.forget_request();
         self.digest = digest_before;
         self.hashes = None;
     }
@@ -126,10 +127,10 @@ impl PendingState {
         self.growth.fits(tree, cx.settings.data_limit_bytes)
     }
 
-    /// Checks that a write which adds `added` at `path` keeps the hard limits of its quota, if those are enforced.
+    /// Returns the usage of quotas, which checks their hard limits.
     #[inline]
-    pub(super) fn check_quota(&mut self, tree: &Tree, path: &str, added: Usage) -> Result<(), Code> {
-        self.usage.check(tree, path, added)
+    pub(super) fn usage(&mut self) -> &mut PendingUsage {
+        &mut self.usage
     }
 
     /// Looks up a node's state after all prepared transactions.
@@ -201,7 +202,7 @@ impl PendingState {
         let owner = state.stat.ephemeral_owner;
         self.growth.resize(tree, &txn.path, owner, None, Some(state.data_len));
         let added = Usage::of_create(state.data_len);
-        self.usage.record(tree, cx.zxid, &txn.path, added);
+        self.usage.record(&txn.path, added);
         if let PendingAcl::List(list) = &state.acl {
             self.growth.use_acl(tree, list, Pool::of_owner(tree, owner));
         }
@@ -237,7 +238,7 @@ impl PendingState {
         self.growth
             .resize(tree, node.path, owner, Some(node.state.data_len), None);
         let added = Usage::of_delete(node.state.data_len);
-        self.usage.record(tree, zxid, node.path, added);
+        self.usage.record(node.path, added);
         self.overlay
             .put(tree.options().owners, node.path, node.hash, zxid, None);
     }
@@ -257,7 +258,7 @@ impl PendingState {
         let owner = node.state.stat.ephemeral_owner;
         self.growth.resize(tree, node.path, owner, Some(old_len), Some(new_len));
         let added = Usage::of_resize(old_len, new_len);
-        self.usage.record(tree, cx.zxid, node.path, added);
+        self.usage.record(node.path, added);
 
         let mut after = node.state.clone();
         after.stat.version = version;

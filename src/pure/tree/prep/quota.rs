@@ -1,11 +1,15 @@
 //! Counts the prepared writes towards their quotas, so that a pipeline or a multi cannot exceed a hard limit.
 //!
-//! Invariant: after `catch_up`, each sum is what `changes` will add to the usage that the tree has for that quota.
+//! Each operation must fit after all earlier transactions, as in ZooKeeper. A multi must also fit as a whole. Only its
+//! net effect counts, so that it can create nodes before it deletes others.
+//!
+//! Invariant: after `catch_up`, each sum is what `pending` will add to the usage that the tree has for that quota.
 //!
 //! The quotas themselves are those of the tree. A new or changed limit therefore takes effect once it is applied.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
 
 use ids::Zxid;
 
@@ -16,9 +20,17 @@ use crate::tree::Tree;
 /// What one operation adds to the usage of the quota that covers its path.
 #[derive(Debug)]
 struct Change {
-    zxid: Zxid,
     path: Box<str>,
     added: Usage,
+    /// The position of the operation in its multi.
+    operation: usize,
+}
+
+/// A change by a transaction that the tree has not applied.
+#[derive(Debug)]
+struct PendingChange {
+    zxid: Zxid,
+    change: Change,
     /// The length of the path that has the quota, if there is one.
     covered_len: Option<usize>,
 }
@@ -28,11 +40,15 @@ struct Change {
 pub(super) struct PendingUsage {
     /// `enforceQuota`. Without it, nothing is recorded or refused.
     is_enforced: bool,
+    /// The changes of the request that is being prepared.
+    request: Vec<Change>,
+    /// The position of the current operation in that request.
+    operation: usize,
     /// The unapplied changes, oldest first. Those without a quota are kept too, because one may be in flight.
-    changes: VecDeque<Change>,
-    /// The sum of the changes, by the path of their quota. A sum of zero has no entry.
+    pending: VecDeque<PendingChange>,
+    /// The sum of `pending`, by the path of each quota. A sum of zero has no entry.
     sums: BTreeMap<Box<str>, Usage>,
-    /// The version of the tree's set of quotas by which the changes were summed.
+    /// The version of the tree's set of quotas by which `pending` was summed.
     quotas_version: u64,
 }
 
@@ -42,7 +58,12 @@ impl PendingUsage {
         self.is_enforced = is_enforced;
     }
 
-    /// Checks that a write which adds `added` at `path` keeps the hard limits of its quota.
+    /// Attributes the next changes to the operation at `index` of a multi.
+    pub(super) fn begin_operation(&mut self, index: usize) {
+        self.operation = index;
+    }
+
+    /// Checks that an operation which adds `added` at `path` keeps the hard limits of its quota.
     ///
     /// # Errors
     /// `QuotaExceeded`.
@@ -52,40 +73,69 @@ impl PendingUsage {
             return Ok(());
         }
         self.catch_up(tree);
-        let Some(covered) = tree.quotas().paths().deepest(path) else {
-            return Ok(());
-        };
-        let pending = self.sums.get(covered).copied().unwrap_or_default();
-        Quotas::check(tree.store(), covered, pending, added)
+        match quota_of(tree, path) {
+            Some(covered) => self.check_quota(tree, covered, added),
+            None => Ok(()),
+        }
     }
 
-    /// Records that the transaction `zxid` adds `added` at `path`.
+    /// Records that the current operation adds `added` at `path`.
     #[inline]
-    pub(super) fn record(&mut self, tree: &Tree, zxid: Zxid, path: &str, added: Usage) {
+    pub(super) fn record(&mut self, path: &str, added: Usage) {
         if self.is_enforced {
-            let change = Change {
-                zxid,
+            self.request.push(Change {
                 path: path.into(),
                 added,
-                covered_len: None,
-            };
-            self.push(tree, change);
+                operation: self.operation,
+            });
         }
     }
 
-    /// Drops the changes of the request that is being prepared, which has `zxid`.
-    pub(super) fn roll_back(&mut self, zxid: Zxid) {
-        while let Some(change) = self.changes.pop_back_if(|change| change.zxid == zxid) {
-            self.add_to_sum(&change, -change.added);
+    /// Returns the last operation that adds to a quota which the request as a whole would exceed, if there is one.
+    pub(super) fn exceeding_operation(&mut self, tree: &Tree) -> Option<usize> {
+        self.catch_up(tree);
+        let mut totals: BTreeMap<&str, Usage> = BTreeMap::new();
+        for change in &self.request {
+            if let Some(covered) = quota_of(tree, &change.path) {
+                *totals.entry(covered).or_default() += change.added;
+            }
         }
+        totals.retain(|covered, total| self.check_quota(tree, covered, total.growth()).is_err());
+
+        let is_exceeding = |change: &&Change| {
+            let grows = change.added.growth() != Usage::default();
+            grows && quota_of(tree, &change.path).is_some_and(|covered| totals.contains_key(covered))
+        };
+        self.request.iter().rfind(is_exceeding).map(|change| change.operation)
+    }
+
+    /// Counts the request as the pending transaction `zxid`.
+    #[inline]
+    pub(super) fn commit(&mut self, tree: &Tree, zxid: Zxid) {
+        if self.request.is_empty() {
+            return;
+        }
+        for change in core::mem::take(&mut self.request) {
+            self.push(tree, zxid, change);
+        }
+    }
+
+    /// Discards the changes of the request that is being prepared.
+    pub(super) fn forget_request(&mut self) {
+        self.request.clear();
     }
 
     /// Drops the changes up to `applied`, which the tree now counts.
     #[inline]
     pub(super) fn expire(&mut self, applied: Zxid) {
-        while let Some(change) = self.changes.pop_front_if(|change| change.zxid <= applied) {
-            self.add_to_sum(&change, -change.added);
+        while let Some(pending) = self.pending.pop_front_if(|pending| pending.zxid <= applied) {
+            self.add_to_sum(&pending, -pending.change.added);
         }
+    }
+
+    fn check_quota(&self, tree: &Tree, covered: &str, added: Usage) -> Result<(), Code> {
+        let pending = self.sums.get(covered).copied().unwrap_or_default();
+        Quotas::check(tree.store(), covered, pending, added)
     }
 
     /// Drops what `tree` has applied, and sums the rest again if a quota has been created or deleted.
@@ -96,27 +146,36 @@ impl PendingUsage {
         if version != self.quotas_version {
             self.quotas_version = version;
             self.sums.clear();
-            for change in core::mem::take(&mut self.changes) {
-                self.push(tree, change);
+            for pending in core::mem::take(&mut self.pending) {
+                self.push(tree, pending.zxid, pending.change);
             }
         }
     }
 
-    fn push(&mut self, tree: &Tree, mut change: Change) {
-        change.covered_len = tree.quotas().paths().deepest(&change.path).map(str::len);
-        self.add_to_sum(&change, change.added);
-        self.changes.push_back(change);
+    fn push(&mut self, tree: &Tree, zxid: Zxid, change: Change) {
+        let pending = PendingChange {
+            zxid,
+            covered_len: quota_of(tree, &change.path).map(str::len),
+            change,
+        };
+        self.add_to_sum(&pending, pending.change.added);
+        self.pending.push_back(pending);
     }
 
-    fn add_to_sum(&mut self, change: &Change, added: Usage) {
-        let Some(covered_len) = change.covered_len else {
+    fn add_to_sum(&mut self, pending: &PendingChange, added: Usage) {
+        let Some(covered_len) = pending.covered_len else {
             return;
         };
-        let covered = &change.path[..covered_len];
+        let covered = &pending.change.path[..covered_len];
         let sum = self.sums.entry(covered.into()).or_default();
-        *sum = *sum + added;
+        *sum += added;
         if *sum == Usage::default() {
             self.sums.remove(covered);
         }
     }
+}
+
+/// Returns the path of the quota that counts the node at `path`.
+fn quota_of<'p>(tree: &Tree, path: &'p str) -> Option<&'p str> {
+    tree.quotas().paths().deepest(path)
 }

@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::{Add, Neg};
+use core::ops::{AddAssign, Neg};
 
 use probe::Probe;
 
@@ -45,6 +45,14 @@ impl Usage {
         -Usage::of_create(data_len)
     }
 
+    /// Returns the positive parts of a change.
+    pub(crate) fn growth(self) -> Usage {
+        Usage {
+            count: self.count.max(0),
+            bytes: self.bytes.max(0),
+        }
+    }
+
     fn to_stats(self) -> QuotaText<'static> {
         QuotaText {
             pairs: BTreeMap::from([(COUNT, self.count), (BYTES, self.bytes)]),
@@ -52,14 +60,10 @@ impl Usage {
     }
 }
 
-impl Add for Usage {
-    type Output = Usage;
-
-    fn add(self, other: Usage) -> Usage {
-        Usage {
-            count: self.count + other.count,
-            bytes: self.bytes + other.bytes,
-        }
+impl AddAssign for Usage {
+    fn add_assign(&mut self, other: Usage) {
+        self.count += other.count;
+        self.bytes += other.bytes;
     }
 }
 

@@ -313,7 +313,7 @@ impl Generator {
     fn multi(&mut self) -> Op {
         // These are the weights of zero to five operations.
         let count = self.random.weighted(&[5, 25, 30, 20, 10, 10]);
-        // ZooKeeper does not count the earlier operations of a multi towards a hard quota.
+        // ZooKeeper lets the operations of a multi exceed a hard quota together.
         let count = if self.profile.enforce_quota {
             count.min(1)
         } else {

@@ -127,6 +127,26 @@ fn earlier_operations_of_a_multi_count_unless_it_fails() {
     assert_ne!(server.prepare(&empty("/a/1")).op, OVER_QUOTA);
 }
 
+/// Regression: `mv` creates the copies before it deletes the originals, and was refused inside a full quota.
+#[test]
+fn a_multi_is_judged_by_its_net_usage() {
+    let mut server = with_hard_quota();
+    server.ok(&create_data("/a/1", Some(b"12345")));
+    server.ok(&multi([
+        create_data("/a/2", Some(b"1234")),
+        create_data("/a/3", Some(b"1234")),
+        delete("/a/1", ANY_VERSION),
+    ]));
+
+    let result = server.run(&multi([
+        set("/a/2", "123456", ANY_VERSION),
+        set("/a/3", "12345", ANY_VERSION),
+        create("/b"),
+    ]));
+    let expected = [Code::Ok, Code::QuotaExceeded, Code::RuntimeInconsistency];
+    assert_eq!(multi_codes(&result), wire_codes(expected));
+}
+
 #[test]
 fn a_new_quota_counts_the_writes_that_were_prepared_before_it_was_applied() {
     let mut server = Server::new();
