@@ -202,6 +202,7 @@ impl Topic {
             .min(self.batch_len_max)
             .min(share_of_retained);
         let mut has_caught_up = false;
+        let mut has_pruned = false;
         loop {
             let mode = CreateMode::PersistentSequential;
             let creator = creator_below(&self.client, &self.path).await?;
@@ -214,6 +215,11 @@ impl Topic {
                 Ok(None) => return Ok(vec![None; count]),
                 Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
                     creator.ensure(&self.messages_path(), CreateMode::Persistent).await?;
+                }
+                // Old messages are otherwise deleted only after a publication, so a full topic would stay full.
+                Err(OnceError::Refused { code, .. }) if is_out_of_room(code) && !has_pruned => {
+                    Box::pin(prune(&self.client, &self.path, &self.messages_path(), Trigger::NONE)).await?;
+                    has_pruned = true;
                 }
                 // The messages before the rejected one must be published, so try fewer.
                 Err(OnceError::Refused { code, .. }) if count > 1 => {
@@ -461,6 +467,11 @@ fn batch_len(messages: &[&[u8]], path: &str) -> usize {
         bytes <= BATCH_BYTES_MAX
     });
     fitting.count().max(1)
+}
+
+/// Returns whether a write was refused by a hard quota or by the data limit.
+fn is_out_of_room(code: i32) -> bool {
+    code == Code::QuotaExceeded.to_i32() || code == Code::SystemError.to_i32()
 }
 
 /// Returns the offset of a new message, from the result of its create.

@@ -27,6 +27,14 @@ pub(super) struct Trigger {
     pub later_count: i64,
 }
 
+impl Trigger {
+    /// No new message. Only the number of messages is limited then, and not their age.
+    pub(super) const NONE: Trigger = Trigger {
+        offset: None,
+        later_count: 0,
+    };
+}
+
 /// Applies the policy of `topic` to its messages, which are the children of `parent`. Returns that policy.
 pub(super) async fn prune(
     client: &Client,
