@@ -198,13 +198,7 @@ fn effective(settings: &Settings, kind: ServerKind) -> Vec<EffectiveSetting> {
 
     for key in keys::all().filter(has_effect) {
         for name in names_of(key, settings) {
-            if let Some((value, origin)) = settings.display_value(key, &name) {
-                listed.push(EffectiveSetting {
-                    key: name,
-                    value,
-                    origin,
-                });
-            }
+            listed.extend(settings.effective(key, name));
         }
     }
     listed

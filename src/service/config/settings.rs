@@ -8,6 +8,7 @@ pub(crate) mod merge;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::auth::Secret;
 use crate::keys::{self, Key, Scope, ValueKind};
 use crate::origin::{ConfigDiagnostic, Origin};
 use crate::value::{self, Value};
@@ -108,6 +109,7 @@ impl Settings {
         self.noted.push(EffectiveSetting {
             key: name.to_owned(),
             value: value.to_string(),
+            secret: None,
             origin,
         });
     }
@@ -206,8 +208,20 @@ impl Settings {
         self.text_if_set(name).expect("the key has a default")
     }
 
-    /// Returns the value to display for a setting, and its origin.
-    pub(crate) fn display_value(&self, key: &Key, name: &str) -> Option<(String, Origin)> {
+    /// Returns a setting as it is displayed, unless it has no value.
+    pub(crate) fn effective(&self, key: &Key, name: String) -> Option<EffectiveSetting> {
+        let (text, origin) = self.display_value(key, &name)?;
+        let secret = (key.kind == ValueKind::Secret).then(|| Secret::new(&text));
+        Some(EffectiveSetting {
+            key: name,
+            value: if secret.is_some() { HIDDEN.to_owned() } else { text },
+            secret,
+            origin,
+        })
+    }
+
+    /// Returns the text of a setting's value, and its origin.
+    fn display_value(&self, key: &Key, name: &str) -> Option<(String, Origin)> {
         if let Some(resolved) = self.resolved.get(name) {
             let origin = resolved.origin.clone().unwrap_or_else(|| self.origin(name));
             return Some((resolved.text.clone(), origin));
@@ -226,11 +240,6 @@ impl Settings {
             }) if key.scope == Scope::Own => word.to_string(),
             Some(setting) => setting.text.clone(),
             None => key.default?.to_owned(),
-        };
-        let text = if key.kind == ValueKind::Secret {
-            HIDDEN.to_owned()
-        } else {
-            text
         };
         Some((text, self.origin(name)))
     }
@@ -304,6 +313,8 @@ pub struct EffectiveSetting {
     pub key: String,
     /// The value, or `<hidden>` for a secret.
     pub value: String,
+    /// The value of a secret, by which a reload notices its change.
+    pub secret: Option<Secret>,
     /// Where the value came from.
     pub origin: Origin,
 }

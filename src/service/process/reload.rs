@@ -7,7 +7,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use config::{Config, EffectiveSetting, LoadError, LoadedConfig, Origin};
+use config::{Config, EffectiveSetting, LoadError, LoadedConfig, Origin, Secret};
 use event_listener::Event;
 use security::audit;
 
@@ -246,7 +246,7 @@ fn changes(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> Changes {
     for key in keys {
         let before = value_of(old, key);
         let after = value_of(new, key);
-        if before == after {
+        if before == after && secret_of(old, key) == secret_of(new, key) {
             continue;
         }
         let description = format!("{key}: {after}, was {before}");
@@ -257,6 +257,11 @@ fn changes(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> Changes {
         }
     }
     changes
+}
+
+/// Returns the value of a setting that is a secret, which is compared but never logged.
+fn secret_of<'s>(settings: &'s [EffectiveSetting], key: &str) -> Option<&'s Secret> {
+    settings.iter().find(|setting| setting.key == key)?.secret.as_ref()
 }
 
 /// Returns the value of a setting, as it is compared and logged.
@@ -355,6 +360,18 @@ mod tests {
         assert_eq!(apply_reloadable(&old.config, &new.config), old.config);
         let changes = changes(&old.effective, &new.effective);
         assert_eq!(changes.after_restart, ["tickTime: 2500, was 2000"]);
+    }
+
+    /// Regression: only the hidden forms were compared, so a reload reported no changed password.
+    #[test]
+    fn a_changed_secret_is_reported_without_its_value() {
+        let with_digest = |digest: &str| load(None, &[Define::parse(&format!("zookeeper.superDigest={digest}"))]);
+        let old = with_digest("super:x").unwrap();
+        let new = with_digest("super:y").unwrap();
+
+        assert!(changes(&old.effective, &old.effective).applied.is_empty());
+        let changes = changes(&old.effective, &new.effective);
+        assert_eq!(changes.applied, ["superDigest: <hidden>, was <hidden>"]);
     }
 
     /// Regression: each poll stored a waker until the next reload, and the limits' task polls every second.

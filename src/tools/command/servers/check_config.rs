@@ -197,7 +197,7 @@ fn show(effective: &[EffectiveSetting], limits: &Limits, as_json: bool) -> Resul
 fn print(effective: &[EffectiveSetting], limits: &Limits, as_json: bool) -> io::Result<()> {
     let mut out = io::stdout().lock();
     for setting in effective {
-        let EffectiveSetting { key, value, origin } = setting;
+        let EffectiveSetting { key, value, origin, .. } = setting;
         let auto_value = limits.auto_value(key).filter(|_| value == "auto");
         if as_json {
             let mut line = json!({ "key": key, "value": value, "origin": origin.to_string() });
