@@ -10,6 +10,7 @@ use support::{four_letter, http};
 
 use super::cost::{Costs, Reference};
 use super::fixture::Fixture;
+use crate::server::Program;
 
 /// The most requests in one measurement. Each leaves a closed socket for a minute.
 const REQUESTS_MAX: u32 = 200;
@@ -85,9 +86,14 @@ pub(super) fn measure(fixture: &mut Fixture<'_>, costs: &mut Costs) -> io::Resul
         rows.extend(OWN);
     }
     let admin_address = fixture.server.admin_address();
+    let is_baseline = matches!(fixture.server.program(), Program::Baseline(_));
     for (request, peer) in rows {
         let line = request.replace("ROOT", &fixture.root);
-        let cpu_time = cpu_time_of(fixture, || send(admin_address, &line))?;
+        let cpu_time = match cpu_time_of(fixture, || send(admin_address, &line)) {
+            // An older build lacks the newer routes.
+            Err(error) if is_baseline && error.kind() == io::ErrorKind::NotFound => continue,
+            result => result?,
+        };
         costs.add(&subject(request), cpu_time, Reference::ZooKeeper(subject(peer)));
     }
 
@@ -127,8 +133,10 @@ fn send(address: SocketAddr, line: &str) -> io::Result<()> {
         );
         http::try_exchange(address, request.as_bytes())?.0
     };
-    if status != 200 {
-        return Err(io::Error::other(format!("{line} failed with the status {status}")));
-    }
-    Ok(())
+    let kind = match status {
+        200 => return Ok(()),
+        404 => io::ErrorKind::NotFound,
+        _ => io::ErrorKind::Other,
+    };
+    Err(io::Error::new(kind, format!("{line} failed with the status {status}")))
 }
