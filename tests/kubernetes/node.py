@@ -14,6 +14,7 @@ PROGRAMS = [
     *[
         "coredns",
         "helm",
+        "helm4",
         "kube-apiserver",
         "kube-controller-manager",
         "kube-proxy",
@@ -33,7 +34,7 @@ BRIDGE = "cni0"
 # kubeadm's default. The cache must stay, because it is what keeps a replaced pod's old address alive.
 DNS_CACHE_SECONDS = 30
 # A released volume is not used again.
-VOLUME_COUNT = 40
+VOLUME_COUNT = 120
 
 
 def start(work: Path) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import images
 import node
+import s3
 import sandbox
 from ensemble import Ensemble
 from scenarios import SCENARIOS
@@ -27,34 +28,34 @@ HOST_UNFIT = 3
 
 
 def parse_arguments() -> argparse.Namespace:
-    """Returns the command line, with the archive and the chart that it leads to."""
+    """Returns the command line, with the files of both releases."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("release", type=Path, help="the directory with the release's files, such as target/package")
-    parser.add_argument("previous", type=Path, help="the previous release's archive for this machine")
+    parser.add_argument("release", type=release_files, help="the directory with the release's files")
+    parser.add_argument("previous", type=release_files, help="the directory with the previous release's files")
     parser.add_argument("scenarios", nargs="*", help=f"any of {', '.join(SCENARIOS)}; the default is all")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-
-    archives = list(arguments.release.glob(f"ringkeeper-*-{platform.machine()}-linux.tar.gz"))
-    charts = list(arguments.release.glob("ringkeeper-*.tgz"))
-    if len(archives) != 1 or len(charts) != 1:
-        parser.error(
-            f"{arguments.release} needs one archive for this machine and one chart; see tuning/package/release"
-        )
-    if not arguments.previous.is_file():
-        parser.error(f"{arguments.previous} is not a file")
     for name in set(arguments.scenarios) - set(SCENARIOS):
         parser.error(f"{name} is not a scenario; use {', '.join(SCENARIOS)}")
-
-    arguments.archive = archives[0].resolve()
-    arguments.chart = charts[0].resolve()
-    arguments.previous = arguments.previous.resolve()
     return arguments
+
+
+def release_files(directory: str) -> images.ReleaseFiles:
+    """Finds the archive and the chart in a directory such as target/package."""
+    archives = list(Path(directory).glob(f"ringkeeper-*-{platform.machine()}-linux.tar.gz"))
+    charts = list(Path(directory).glob("ringkeeper-*.tgz"))
+    if len(archives) != 1 or len(charts) != 1:
+        raise argparse.ArgumentTypeError(
+            f"{directory} needs one archive for this machine and one chart; see tuning/package/release"
+        )
+    return images.ReleaseFiles(archives[0].resolve(), charts[0].resolve())
 
 
 def run_outside() -> int:
     """Prepares what needs the network, and runs this program again in the sandbox."""
-    obstacles = sandbox.obstacles(node.PROGRAMS + images.PROGRAMS)
+    obstacles = sandbox.obstacles(node.PROGRAMS + images.PROGRAMS + s3.PROGRAMS)
+    if not (images.PEERS / "jars-log").is_dir():
+        obstacles.append(f"ZooKeeper is not in {images.PEERS}; run tests/setup")
     if obstacles:
         print("This host cannot run the cluster. CONTRIBUTING.md lists what it needs.", file=sys.stderr)
         print("\n".join(f"  - {obstacle}" for obstacle in obstacles), file=sys.stderr)
@@ -63,7 +64,7 @@ def run_outside() -> int:
     CACHE.mkdir(parents=True, exist_ok=True)
     images.prepare_base(CACHE)
     work = Path(tempfile.mkdtemp(prefix="run-", dir=CACHE))
-    code = sandbox.run([sys.executable, "-B", *sys.argv, "--inside", str(work)], work)
+    code = sandbox.run([sys.executable, "-B", *sys.argv, "--inside", str(work)], work, images.PEERS.resolve())
     if code == 0:
         shutil.rmtree(work)
     else:
@@ -81,12 +82,12 @@ def run_inside(arguments: argparse.Namespace) -> int:
         print(f"This host cannot run the cluster: {failure}", file=sys.stderr)
         return HOST_UNFIT
     print(run("kubelet", "--version").strip(), "is running")
-    releases = images.load(CACHE, work, arguments.archive, arguments.previous)
+    releases = images.load(CACHE, work, arguments.release, arguments.previous)
 
     failed = []
     for name in arguments.scenarios or SCENARIOS:
         print(f"{name}:")
-        ensemble = Ensemble(name, arguments.chart, releases)
+        ensemble = Ensemble(name, releases.current.chart, releases)
         try:
             SCENARIOS[name](ensemble)
         except (Failure, OSError):

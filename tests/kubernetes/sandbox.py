@@ -51,12 +51,13 @@ def obstacles(programs: list[str]) -> list[str]:
     return found
 
 
-def run(command: list[str], work: Path) -> int:
-    """Runs a command that calls `isolate`, and returns its exit code."""
+def run(command: list[str], work: Path, peers: Path) -> int:
+    """Runs a command that calls `isolate`, and returns its exit code. `peers` is where it finds ZooKeeper."""
     groups = [CGROUPS / names / group / f"ringkeeper-{work.name}" for names, group in hierarchies().items()]
     environment = {
         "PATH": os.environ["PATH"],
         "HOME": str(work),
+        "RINGKEEPER_PEERS": str(peers),
         "TMPDIR": "/var/tmp",
         "KUBECONFIG": str(work / "kubeconfig"),
         "PYTHONUNBUFFERED": "1",

@@ -1,0 +1,80 @@
+"""A real S3 server, SeaweedFS, on the node's address. It requires HTTPS and credentials, and ends with its block."""
+
+import json
+import secrets
+import subprocess
+from collections.abc import Generator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from node import ADDRESS
+from shell import run, wait_until
+
+PROGRAMS = ["rclone", "weed"]
+PORT = 8333
+# A bucket, under the remote's name in rclone's configuration.
+BUCKET = "store:backups"
+
+
+@dataclass(frozen=True)
+class Store:
+    """What rclone needs to reach the server."""
+
+    configuration: Path
+    certificate: Path
+
+    def rclone(self, *words: str | Path) -> str:
+        """Runs rclone outside the pods."""
+        return run("rclone", "--config", self.configuration, "--ca-cert", self.certificate, *words)
+
+
+@contextmanager
+def serving(directory: Path) -> Generator[Store]:
+    """Runs a server with one empty bucket. Its data and its log are in `directory`, which must not exist."""
+    directory.mkdir()
+    store = Store(directory / "rclone.conf", directory / "ca.crt")
+    create_credentials(store, directory)
+    options = [
+        f"-dir={directory}",
+        f"-ip={ADDRESS}",
+        "-master.telemetry=false",
+        "-master.volumeSizeLimitMB=256",
+        "-volume.max=32",
+        "-s3",
+        f"-s3.port={PORT}",
+        f"-s3.config={directory / 'identities.json'}",
+        f"-s3.cert.file={store.certificate}",
+        f"-s3.key.file={directory / 'tls.key'}",
+    ]
+    # SeaweedFS creates its sockets in /tmp, which is read-only in the sandbox.
+    sockets = [f"-filer.localSocket={directory / 'filer.sock'}", f"-s3.localSocket={directory / 's3.sock'}"]
+    with (directory / "log").open("w") as log:
+        server = subprocess.Popen(["weed", "server", *options, *sockets], cwd=directory, stdout=log, stderr=log)
+    try:
+        wait_until("the S3 server has a bucket", lambda: store.rclone("mkdir", "--low-level-retries=1", BUCKET) == "")
+        yield store
+    finally:
+        server.kill()
+        server.wait()
+
+
+def create_credentials(store: Store, directory: Path) -> None:
+    """Creates the server's certificate and its only user, and rclone's configuration for that user."""
+    run(
+        *["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=s3"],
+        *["-addext", f"subjectAltName=IP:{ADDRESS}", "-keyout", directory / "tls.key", "-out", store.certificate],
+    )
+    password = secrets.token_hex()
+    user = {"name": "tester", "credentials": [{"accessKey": "tester", "secretKey": password}], "actions": ["Admin"]}
+    (directory / "identities.json").write_text(json.dumps({"identities": [user]}))
+    lines = [
+        "[store]",
+        "type = s3",
+        "provider = SeaweedFS",
+        "env_auth = false",
+        "access_key_id = tester",
+        f"secret_access_key = {password}",
+        f"endpoint = https://{ADDRESS}:{PORT}",
+    ]
+    store.configuration.write_text("\n".join(lines))
