@@ -1,0 +1,27 @@
+# shellcheck shell=bash disable=SC2154 # prelude.sh and start.sh set the variables
+# Restores the backup in /backup/$RESTORE_FROM to a member without data. A record on the volume lets the pod restart afterwards.
+
+# shellcheck source=/dev/null
+. /scripts/prelude.sh
+# Lists are split at white space, and a * in them is literal.
+set -f
+
+readonly record=$ZOO_DATA_DIR/restored-at
+readonly advice="To replace its data, delete the StatefulSet and its claims, and repeat the helm command."
+
+[ "$(cat "$record" 2>/dev/null)" != "$RESTORE_FROM $RESTORE_AT" ] || exit 0
+[ ! -e "$record" ] || fail "this volume has another restored state. $advice"
+[ ! -d "$ZOO_DATA_DIR/version-2/ringkeeper" ] || fail "this volume has data, which a restore never replaces. $advice"
+[ -d "/backup/$RESTORE_FROM" ] || fail "the claim has no backup of $RESTORE_FROM. Set restore.from to one of: $(ls -m --ignore=lost+found /backup)"
+
+[ -s "$ZOO_DATA_DIR/myid" ] || echo "$ZOO_MY_ID" >"$ZOO_DATA_DIR/myid"
+# The settings may contain passwords.
+(umask 077 && : >/conf/restore.cfg)
+# shellcheck disable=SC2086 # one line for each word
+printf '%s\n' "dataDir=$ZOO_DATA_DIR" "dataLogDir=$ZOO_DATA_LOG_DIR" "initLimit=$ZOO_INIT_LIMIT" "syncLimit=$ZOO_SYNC_LIMIT" \
+    clientPort=2181 $ZOO_SERVERS $ZOO_CFG_EXTRA >/conf/restore.cfg
+# shellcheck disable=SC2086 # one word for each option
+ringkeeper restore ${SERVER_JVMFLAGS:-} --at "$RESTORE_AT" "/backup/$RESTORE_FROM" /conf/restore.cfg
+
+echo "$RESTORE_FROM $RESTORE_AT" >"$record"
+sync "$record"
