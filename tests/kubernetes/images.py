@@ -89,13 +89,18 @@ def collect_zookeeper(root: Path) -> Path:
 
 
 def collect_rclone(root: Path) -> Path:
-    """Fills a new directory with rclone and BusyBox, which must both be linked statically, and returns it."""
+    """Fills a new directory with rclone and BusyBox, which must need no libraries, and returns it."""
     programs = root / "usr/bin"
     programs.mkdir(parents=True)
     for name in ["busybox", "rclone"]:
         shutil.copy(program(name), programs / name)
     for name in set(run("busybox", "--list").split()) - {"busybox"}:
         (programs / name).symlink_to("busybox")
+    # conda-forge's rclone needs the loader, but no library.
+    for loader in Path("/").glob("lib*/ld-linux*"):
+        copy = root / loader.relative_to("/")
+        copy.parent.mkdir(exist_ok=True)
+        shutil.copy(loader, copy)
     return root
 
 

@@ -30,6 +30,8 @@ NAME = "localhost"
 ADDRESS = "10.244.0.1"
 PODS = "10.244.0.0/16"
 SERVICES = "10.96.0.0/16"
+# Where pods reach the API server.
+API_SERVICE = "10.96.0.1"
 BRIDGE = "cni0"
 # kubeadm's default. The cache must stay, because it is what keeps a replaced pod's old address alive.
 DNS_CACHE_SECONDS = 30
@@ -73,7 +75,7 @@ def create_credentials() -> None:
     """Creates the API server's certificate, and the one token with which all programs use it."""
     run(
         *["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=api"],
-        *["-addext", f"subjectAltName=IP:{ADDRESS}", "-keyout", "api.key", "-out", "api.crt"],
+        *["-addext", f"subjectAltName=IP:{ADDRESS},IP:{API_SERVICE}", "-keyout", "api.key", "-out", "api.crt"],
     )
     token = secrets.token_hex()
     Path("tokens").write_text(f"{token},tester,tester,system:masters\n")
@@ -116,6 +118,7 @@ def start_control_plane() -> None:
     spawn(
         "kube-apiserver",
         f"--advertise-address={ADDRESS}",
+        "--authorization-mode=RBAC",
         f"--etcd-servers={etcd}",
         "--kubelet-preferred-address-types=Hostname",
         "--service-account-issuer=test",

@@ -3,11 +3,13 @@
 import json
 import secrets
 import subprocess
+import tempfile
 from collections.abc import Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from images import program
 from node import ADDRESS
 from shell import run, wait_until
 
@@ -30,9 +32,9 @@ class Store:
 
 
 @contextmanager
-def serving(directory: Path) -> Generator[Store]:
-    """Runs a server with one empty bucket. Its data and its log are in `directory`, which must not exist."""
-    directory.mkdir()
+def serving(log_file: Path) -> Generator[Store]:
+    """Runs a server with one empty bucket."""
+    directory = Path(tempfile.mkdtemp(prefix="s3-"))
     store = Store(directory / "rclone.conf", directory / "ca.crt")
     create_credentials(store, directory)
     options = [
@@ -47,10 +49,17 @@ def serving(directory: Path) -> Generator[Store]:
         f"-s3.cert.file={store.certificate}",
         f"-s3.key.file={directory / 'tls.key'}",
     ]
-    # SeaweedFS creates its sockets in /tmp, which is read-only in the sandbox.
-    sockets = [f"-filer.localSocket={directory / 'filer.sock'}", f"-s3.localSocket={directory / 's3.sock'}"]
-    with (directory / "log").open("w") as log:
-        server = subprocess.Popen(["weed", "server", *options, *sockets], cwd=directory, stdout=log, stderr=log)
+    # SeaweedFS creates its sockets in /tmp, which is read-only in the sandbox. The new /tmp may hide the program's own file.
+    with_own_tmp = [
+        "unshare",
+        "--mount",
+        "sh",
+        "-c",
+        'exec 3<"$0" && mount -t tmpfs tmp /tmp && exec /proc/self/fd/3 "$@"',
+    ]
+    with log_file.open("w") as log:
+        command = [*with_own_tmp, program("weed"), "server", *options]
+        server = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)
     try:
         wait_until("the S3 server has a bucket", lambda: store.rclone("mkdir", "--low-level-retries=1", BUCKET) == "")
         yield store
