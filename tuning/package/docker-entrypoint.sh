@@ -444,6 +444,12 @@ if [ "$action" = server ]; then
     configuration=${named:-$configuration}
 fi
 
+# Bitnami's image keeps its files one level down, where the server does not look for them.
+if [ "$action" = server ] && [ -d "$ZOO_DATA_DIR/data/version-2" ] && [ ! -d "$ZOO_DATA_DIR/version-2" ] && lacks_configuration; then
+    fail "$ZOO_DATA_DIR/data has the files of Bitnami's ZooKeeper, so starting here would serve an empty tree. With the chart, set" \
+        "bitnami=takeover. Otherwise set ZOO_DATA_DIR=$ZOO_DATA_DIR/data and RINGKEEPER_MIGRATE=from-zookeeper"
+fi
+
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"
 if lacks_configuration; then
     if [ ! -w "$ZOO_CONF_DIR" ]; then

@@ -3,7 +3,7 @@
 # Set `image` to the image that you built from the Containerfile, and run:
 #   kubectl apply -f kubernetes.yaml
 #
-# This file is generated from the Helm chart, with scaling.enabled=false.
+# This file is generated from the Helm chart, with scaling.enabled=false and memberChecks.enabled=false.
 ---
 # Gives each member a DNS name. A ServiceMonitor that selects this Service also scrapes members that are not ready.
 apiVersion: v1
@@ -11,9 +11,9 @@ kind: Service
 metadata:
   name: ringkeeper-members
   labels:
-    app.kubernetes.io/name: ringkeeper
-    app.kubernetes.io/instance: "ringkeeper"
     app.kubernetes.io/component: members
+    app.kubernetes.io/instance: ringkeeper
+    app.kubernetes.io/name: ringkeeper
 spec:
   clusterIP: None
   # A member is ready only when it has a leader, and the members need these names to elect one.
@@ -31,9 +31,9 @@ kind: Service
 metadata:
   name: ringkeeper
   labels:
-    app.kubernetes.io/name: ringkeeper
-    app.kubernetes.io/instance: "ringkeeper"
     app.kubernetes.io/component: clients
+    app.kubernetes.io/instance: ringkeeper
+    app.kubernetes.io/name: ringkeeper
 spec:
   selector: { app.kubernetes.io/name: ringkeeper }
   ports:
@@ -72,8 +72,8 @@ spec:
   template:
     metadata:
       labels:
+        app.kubernetes.io/instance: ringkeeper
         app.kubernetes.io/name: ringkeeper
-        app.kubernetes.io/instance: "ringkeeper"
     spec:
       affinity:
         # Two members on one node would fail together.
@@ -141,23 +141,27 @@ spec:
           lifecycle:
             preStop:
               exec: { command: [sleep, "3"] }
-          # Kubernetes ignores the image's health check. The next two probes have its tolerances.
-          # The first allows an hour for loading the data.
-          startupProbe:
-            httpGet: { path: /live, port: admin }
-            periodSeconds: 1
-            timeoutSeconds: 5
-            failureThreshold: 3600
-          # /live does not depend on a quorum, which a restart would not bring back.
           livenessProbe:
-            httpGet: { path: /live, port: admin }
+            failureThreshold: 18
+            httpGet:
+              path: /live
+              port: admin
             periodSeconds: 5
             timeoutSeconds: 5
-            failureThreshold: 18
           readinessProbe:
-            httpGet: { path: /ready, port: admin }
+            httpGet:
+              path: /ready
+              port: admin
             periodSeconds: 2
             timeoutSeconds: 2
+          startupProbe:
+            failureThreshold: 3600
+            httpGet:
+              path: /live
+              port: admin
+            periodSeconds: 1
+            timeoutSeconds: 5
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
             limits:
               memory: 1Gi
@@ -169,10 +173,14 @@ spec:
             - { name: data, mountPath: /data }
       volumes:
         - { name: conf, emptyDir: {} }
+  # The fields that Kubernetes would add are written out, because tools compare this list as a whole.
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
+        volumeMode: Filesystem
         resources:
           requests: { storage: 10Gi }

@@ -1,10 +1,14 @@
 //! The Helm chart, linted and rendered. `tests/kubernetes/run.py` runs it in a cluster.
 
+mod backups;
+mod scripts;
+mod values;
+
 use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use support::command::{Finished, run};
 use support::{needs, peers};
 use tempfile::TempDir;
@@ -22,11 +26,11 @@ const MANIFEST_HEADER: &str = "\
 # Set `image` to the image that you built from the Containerfile, and run:
 #   kubectl apply -f kubernetes.yaml
 #
-# This file is generated from the Helm chart, with scaling.enabled=false.
+# This file is generated from the Helm chart, with scaling.enabled=false and memberChecks.enabled=false.
 ";
 
 /// Values that turn on everything for which Kubernetes itself has a schema.
-const ALL_FEATURES: [&str; 11] = [
+const ALL_FEATURES: [&str; 13] = [
     "replicaCount=5",
     "podAntiAffinity=soft",
     "persistence.log.enabled=true,persistence.log.storageClass=fast",
@@ -38,6 +42,8 @@ const ALL_FEATURES: [&str; 11] = [
     "imagePullSecrets[0].name=registry,nodeSelector.disk=ssd,tolerations[0].operator=Exists",
     "commonLabels.team=a,podLabels.tier=b,podAnnotations.note=c,service.annotations.note=d,service.type=NodePort",
     "extraEnv[0].name=A,extraVolumes[0].name=b,extraVolumeMounts[0].name=b,extraVolumeMounts[0].mountPath=/b",
+    "sidecars[0].name=agent,initContainers[0].name=prepare,readinessProbe.periodSeconds=7,persistence.annotations.note=e",
+    "jobPodLabels.mesh=off,jobPodAnnotations.inject=no,extraObjects[0].apiVersion=v1,extraObjects[0].kind=ConfigMap",
 ];
 
 fn helm() -> Command {
@@ -62,9 +68,24 @@ fn resources(values: &[&str], options: &[&str]) -> Vec<Value> {
     serde_json::from_str(&json).expect("the validator prints JSON")
 }
 
+/// Returns the first resource of this kind.
+fn find<'r>(resources: &'r [Value], kind: &str) -> &'r Value {
+    let found = resources.iter().find(|resource| resource["kind"] == kind);
+    found.unwrap_or_else(|| panic!("the chart has no {kind}"))
+}
+
 fn member_pod(resources: &[Value]) -> &Value {
-    let stateful_set = resources.iter().find(|resource| resource["kind"] == "StatefulSet");
-    &stateful_set.expect("the chart has a StatefulSet")["spec"]["template"]
+    &find(resources, "StatefulSet")["spec"]["template"]
+}
+
+/// Returns the pods of the hooks, the test and the other jobs.
+fn job_pods(resources: &[Value]) -> impl Iterator<Item = &Value> {
+    resources.iter().filter_map(|resource| match text(&resource["kind"]) {
+        "Pod" => Some(resource),
+        "Job" => Some(&resource["spec"]["template"]),
+        "CronJob" => Some(&resource["spec"]["jobTemplate"]["spec"]["template"]),
+        _ => None,
+    })
 }
 
 /// Returns the value of an environment variable of the members.
@@ -91,17 +112,15 @@ fn the_manifest_is_current() {
     let only =
         ["services", "disruption-budget", "stateful-set"].map(|name| format!("--show-only=templates/{name}.yaml"));
     let rendered = template(
-        &["scaling.enabled=false,image.tag=latest"],
+        &["scaling.enabled=false,memberChecks.enabled=false,image.tag=latest"],
         &only.each_ref().map(String::as_str),
     );
     let rendered = rendered.expect_success("helm template").stdout;
 
     let mut expected = MANIFEST_HEADER.to_owned();
-    expected.extend(
-        rendered
-            .split_inclusive('\n')
-            .filter(|line| !line.starts_with("# Source:")),
-    );
+    // Without the chart's scripts, nothing in a pod depends on its namespace.
+    let is_left_out = |line: &str| line.starts_with("# Source:") || line.starts_with("  namespace:");
+    expected.extend(rendered.split_inclusive('\n').filter(|line| !is_left_out(line)));
     let path = package_file("kubernetes.yaml");
     if env::var("RINGKEEPER_GOLDEN").is_ok_and(|word| word == "write") {
         fs::write(&path, &expected).unwrap();
@@ -123,13 +142,85 @@ fn every_feature_renders_valid_resources_and_only_members_match_the_services() {
     let name_label = |pod: &Value| pod["metadata"]["labels"]["app.kubernetes.io/name"].clone();
     assert_eq!(name_label(member_pod(&all)), "ringkeeper");
 
-    let job_pods = all.iter().filter_map(|resource| match text(&resource["kind"]) {
-        "Pod" => Some(resource),
-        "Job" => Some(&resource["spec"]["template"]),
-        "CronJob" => Some(&resource["spec"]["jobTemplate"]["spec"]["template"]),
-        _ => None,
+    assert_eq!(
+        job_pods(&all).map(name_label).collect::<Vec<_>>(),
+        ["ringkeeper-jobs"; 5]
+    );
+}
+
+/// Regression: `kubectl apply --namespace` put pods that listed the members of `default` into another namespace.
+#[test]
+#[ignore = "needs other programs"]
+fn every_resource_names_its_namespace() {
+    for resource in resources(&ALL_FEATURES, &["--namespace=2027"]) {
+        assert_eq!(resource["metadata"]["namespace"], "2027", "{}", resource["kind"]);
+    }
+}
+
+/// Regression: each rendering without a cluster had another password.
+#[test]
+#[ignore = "needs other programs"]
+fn rendering_twice_gives_the_same_resources() {
+    assert_eq!(resources(&[], &[]), resources(&[], &["--is-upgrade"]));
+}
+
+/// Regression: Argo CD runs this hook at its first sync, where it waited for ever for a ConfigMap.
+#[test]
+#[ignore = "needs other programs"]
+fn the_hook_before_an_upgrade_needs_no_other_resource() {
+    let all = resources(&ALL_FEATURES, &[]);
+    let hook = all
+        .iter()
+        .find(|job| job["metadata"]["name"] == "ringkeeper-scale-before");
+    for volume in list(&hook.unwrap()["spec"]["template"]["spec"]["volumes"]) {
+        let is_optional = volume["configMap"]["optional"] == true || volume["secret"]["optional"] == true;
+        assert!(is_optional || volume["emptyDir"].is_object(), "{volume}");
+    }
+}
+
+/// Returns the members' ports that the release's policy lets any pod reach.
+fn open_ports(values: &[&str]) -> Vec<u64> {
+    let all = resources(values, &["--show-only=templates/network-policy.yaml"]);
+    let rules = list(&find(&all, "NetworkPolicy")["spec"]["ingress"]);
+    let open_rules = rules.iter().filter(|rule| rule["from"].is_null());
+    let mut ports = Vec::new();
+    for range in open_rules.flat_map(|rule| list(&rule["ports"])) {
+        let first = range["port"].as_u64().expect("it is a number");
+        ports.extend(first..=range["endPort"].as_u64().unwrap_or(first));
+    }
+    let members_ports = [2181, 2888, 3888, 8080];
+    members_ports.into_iter().filter(|port| ports.contains(port)).collect()
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn the_default_policy_closes_only_the_ports_between_members() {
+    assert_eq!(open_ports(&[]), [2181, 8080]);
+    assert_eq!(open_ports(&["backup.existingClaim=backup"]), [2181]);
+    assert!(open_ports(&["networkPolicy.enabled=true"]).is_empty());
+
+    let scraped = ["networkPolicy.enabled=true,metrics.serviceMonitor.enabled=true"];
+    let policy = template(&scraped, &["--show-only=templates/network-policy.yaml"]);
+    assert_contains(&policy.expect_success("helm template").stdout, "[prometheus,");
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn a_takeover_has_the_names_of_bitnamis_chart() {
+    let all = resources(&["bitnami=takeover,persistence.log.enabled=true"], &[]);
+    let spec = &find(&all, "StatefulSet")["spec"];
+    let labels = json!({
+        "app.kubernetes.io/name": "zookeeper",
+        "app.kubernetes.io/instance": "ringkeeper",
+        "app.kubernetes.io/component": "zookeeper",
     });
-    assert_eq!(job_pods.map(name_label).collect::<Vec<_>>(), ["ringkeeper-jobs"; 4]);
+    assert_eq!(spec["selector"]["matchLabels"], labels);
+    assert_eq!(spec["template"]["metadata"]["labels"], labels);
+    assert_eq!(find(&all, "Service")["spec"]["selector"], labels);
+    assert_eq!(spec["serviceName"], "ringkeeper-zookeeper-headless");
+    assert_eq!(spec["volumeClaimTemplates"][1]["metadata"]["name"], "data-log");
+    assert_eq!(variable(&all, "ZOO_DATA_DIR"), "/data/data");
+    assert_lacks(variable(&all, "ZOO_CFG_EXTRA"), "reconfigEnabled");
 }
 
 /// A change of the template would restart the members while the list changes.
@@ -198,7 +289,20 @@ fn mistakes_are_refused_with_the_reason() {
         ("tls.client.plaintext=false", "no client port"),
         ("tls.members.stage=used", "no effect without a certificate"),
         ("sasl.required=true", "need a login file"),
-        ("backup.existingClaim=backup", "Set networkPolicy.enabled=true"),
+        (
+            "backup.existingClaim=backup,networkPolicy.enabled=false",
+            "Set networkPolicy.enabled",
+        ),
+        ("tls.client.issuerRef.name=ca", "Set tls.client.existingSecret"),
+        (
+            "config.java\\.security\\.auth\\.login\\.config=/a b",
+            "cannot have white space",
+        ),
+        (
+            "bitnami=takeover,nameOverride=a-name-that-leaves-no-room-for-suffixes",
+            "more than 45 characters",
+        ),
+        ("extraObjects[0]=text", "one resource with a kind"),
         ("restore.existingClaim=backup", "needs replicaCount=1"),
         ("metrics.prometheusRule.enabled=true", "metrics.serviceMonitor.enabled"),
     ];

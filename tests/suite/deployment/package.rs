@@ -400,11 +400,6 @@ fn shell_scripts_pass_shellcheck() {
         "lint",
         "release",
         "docker-entrypoint.sh",
-        "chart/scripts/backup.sh",
-        "chart/scripts/prelude.sh",
-        "chart/scripts/scale.sh",
-        "chart/scripts/start.sh",
-        "chart/scripts/test.sh",
         "deb/postinst",
         "deb/prerm",
         "deb/postrm",
@@ -432,10 +427,14 @@ fn shell_scripts_pass_shellcheck() {
         "tests/qemu/host.sh",
         ".ci/run",
         "tests/clients/tls_matrix.sh",
+        "tests/kubernetes/zookeeper.sh",
     ]
     .map(|name| repository.join(name));
     let mut shellcheck = needs::program("shellcheck");
     shellcheck.arg("--external-sources").args(package).args(others);
+    for script in fs::read_dir(repository.join("tuning/package/chart/scripts")).unwrap() {
+        shellcheck.arg(script.unwrap().path());
+    }
     run(&mut shellcheck, LIMIT).expect_success("shellcheck");
 }
 

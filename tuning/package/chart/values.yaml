@@ -7,10 +7,19 @@ image:
   tag: ""
   digest: ""
   pullPolicy: IfNotPresent
+# global.imagePullSecrets is added to these.
 imagePullSecrets: []
 
 nameOverride: ""
 fullnameOverride: ""
+
+# Replaces Bitnami's chart, with its names and on its volumes; see docs/getting-started/replacing-bitnami.md. Once set, it stays set.
+#   takeover: imports ZooKeeper's data, one pod at a time. The member list is fixed.
+#   return:   exports the data whenever a member stops, so that Bitnami's chart can follow.
+#   done:     allows scaling, and ends the way back.
+bitnami: ""
+# Only for Bitnami's host names, and for cert-manager.
+clusterDomain: cluster.local
 
 # The number of members: 1, or 3 and more. An even number tolerates no more failures than the odd number below it.
 replicaCount: 3
@@ -22,6 +31,12 @@ scaling:
   # How long a hook waits for the members. Keep it below helm's --timeout, so that helm prints the hook's reason.
   timeoutSeconds: 240
 
+# A member does not start on a volume or with a limit that would harm the ensemble, and does not stop while the quorum needs it.
+memberChecks:
+  enabled: true
+  # After this time, a terminating member stops even if that costs the quorum.
+  quorumWaitSeconds: 86400
+
 # Settings of zoo.cfg, such as `maxClientCnxns: 200`. A change restarts the members one at a time.
 # The chart itself sets the directories, the ports, the member list, reconfigEnabled and standaloneEnabled.
 config: {}
@@ -31,10 +46,13 @@ resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 1Gi }
 
-# Kubernetes does not let these change after the installation. To enlarge a volume, edit its claim.
+# Kubernetes does not let these change after the installation. The manual has the steps that enlarge the volumes.
 persistence:
   size: 10Gi
+  # The default is global.storageClass, or else the cluster's. "-" means no class.
   storageClass: ""
+  # For all claims.
+  annotations: {}
   # A volume of its own for the transaction log.
   log:
     enabled: false
@@ -60,12 +78,15 @@ tls:
   client:
     # Opens port 2281.
     existingSecret: ""
+    # An issuer of cert-manager, such as { name: clients, kind: Issuer }. It adds a Certificate, which writes that Secret.
+    issuerRef: {}
     # Whether clients must present a certificate: need, want or none.
     clientAuth: need
     # Whether port 2181 stays open.
     plaintext: true
   members:
     existingSecret: ""
+    issuerRef: {}
     # In a running ensemble, go through accepted, used and required, with one upgrade for each.
     stage: required
 
@@ -79,11 +100,14 @@ sasl:
     stage: disabled
 
 networkPolicy:
-  enabled: false
-  # The peers that may reach the client ports. The default is every pod in the namespace.
+  # `membersOnly` closes the quorum and election ports to other pods, and with backups also the admin port. `true` closes all
+  # ports, except to the peers below. `false` creates no policy.
+  enabled: membersOnly
+  # With `true`, the peers that may reach the client ports. The default is every pod in the namespace.
   clientsFrom:
     - podSelector: {}
-  # The peers that may reach the admin port, such as Prometheus.
+  # The peers that may reach the admin port where that is closed. With the ServiceMonitor, the default is every pod whose label
+  # app.kubernetes.io/name is prometheus, prometheus-agent, vmagent or alloy.
   metricsFrom: []
 
 metrics:
@@ -100,16 +124,34 @@ metrics:
     enabled: false
     labels: { grafana_dashboard: "1" }
 
+# docs/operating/kubernetes-backups.md explains backups and restores. Each destination gets a CronJob of its own.
 backup:
-  # A PersistentVolumeClaim that you have created. Setting it adds a CronJob.
+  # Object storage, through rclone.
+  remote:
+    # A path of rclone, such as "store:bucket/folder". The backup is in its folder NAMESPACE/STATEFULSET.
+    path: ""
+    # A Secret with the key rclone.conf, and with ca.crt if the storage has a private certificate authority.
+    existingSecret: ""
+    # It needs rclone and sh. global.imageRegistry does not apply to it.
+    image: docker.io/rclone/rclone:1.73.3
+  # A PersistentVolumeClaim that you have created.
   existingClaim: ""
   schedule: "0 * * * *"
   keep: 30d
+  # A job that takes longer is stopped, so that the next one can run.
+  deadlineSeconds: 3000
+  # The alert RingkeeperBackupTooOld fires at this age of the last good backup. Raise it for a rarer schedule.
+  alertAfterSeconds: 10800
+  # Verifying needs twice the memory of the tree. The default is jobResources, with twice the members' memory limit.
+  resources: {}
 
+# Starts a new ensemble, with replicaCount=1, from a backup.
 restore:
-  # The claim with a backup, from which a new installation with replicaCount=1 starts.
+  # Restores from backup.remote.
+  fromRemote: false
+  # Restores from this claim.
   existingClaim: ""
-  # The name of the StatefulSet that made the backup, which is also its folder on the claim. The default is this release's.
+  # The name of the StatefulSet that made the backup. With fromRemote, it can be NAMESPACE/NAME. The default is this release's.
   from: ""
   # A zxid such as "0x50000001a", or a time such as "2026-12-21T14:00Z".
   at: newest
@@ -118,6 +160,9 @@ restore:
 jobResources:
   requests: { cpu: 50m, memory: 64Mi }
   limits: { memory: 512Mi }
+# A job does not end while a mesh's sidecar runs in its pod. These can turn the sidecar off, or make it a native one.
+jobPodLabels: {}
+jobPodAnnotations: {}
 
 service:
   type: ClusterIP
@@ -146,9 +191,19 @@ preStopSeconds: 3
 # The time that a member then has to complete its requests and to hand over.
 shutdownSeconds: 90
 
+# Fields that replace those of the members' probes, such as `timeoutSeconds: 10`.
+startupProbe: {}
+livenessProbe: {}
+readinessProbe: {}
+
 commonLabels: {}
 podLabels: {}
 podAnnotations: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+# Containers for the members' pods.
+initContainers: []
+sidecars: []
+# Further resources. An entry that is a string is a template.
+extraObjects: []

@@ -277,3 +277,19 @@ fn settings_that_cannot_be_read_keep_the_server_from_starting() {
     fs::set_permissions(container.path("conf"), Permissions::from_mode(0o700)).unwrap();
     assert_not_started("make it accessible");
 }
+
+/// Regression: the server did not look into the folder `data` of Bitnami's volume, and served an empty tree.
+#[test]
+#[ignore = "needs root"]
+fn a_volume_of_bitnamis_image_is_refused() {
+    let container = Container::new();
+    install_script(&container.path("bin/ringkeeper"), "echo started");
+    fs::create_dir_all(container.path("data/data/version-2")).unwrap();
+
+    let refused = run(&mut container.command(&[], &SERVER), LIMIT);
+    assert_contains(&refused.stderr, "would serve an empty tree");
+    assert_eq!((refused.status.code(), &*refused.stdout), (Some(2), ""));
+
+    let inner = container.path("data/data").display().to_string();
+    container.run_with_stub(&[("ZOO_DATA_DIR", &inner)], &SERVER);
+}

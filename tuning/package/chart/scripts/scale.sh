@@ -32,7 +32,8 @@ read_list() {
     local list members
     list=$(printf 'sync /zookeeper/config\nconfig\n' | ringkeeper cli) || return 1
     version=$(sed -n 's/^version=//p' <<<"$list")
-    members=$(sed -n 's/:participant$//; /^server\./p' <<<"$list" | sort -V)
+    # A list from Bitnami's chart also has client ports.
+    members=$(sed -n 's/;.*//; s/:participant$//; /^server\./p' <<<"$list" | sort -V)
     size=$(wc -l <<<"$members")
     [ -n "$version" ] || return 1
     [ "$members" = "$(member_list "$size")" ] || fail "the member list was changed by hand. Undo that with ringkeeper reconfig. It is:"$'\n'"$members" 2>&3

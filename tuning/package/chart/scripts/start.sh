@@ -1,10 +1,27 @@
 # shellcheck shell=bash disable=SC2154 # prelude.sh sets the variables
-# Starts a member: adds what comes from Secrets to its settings, chooses its member list, and restores a backup if asked to.
+# Starts a member: checks that this is safe, adds what comes from Secrets to its settings, chooses its member list, and restores a
+# backup if asked to.
 
+# A container's first process ignores the signals that it does not handle.
+trap 'exit 143' TERM
 # shellcheck source=/dev/null
 . /scripts/prelude.sh
+# shellcheck source=/dev/null
+. /scripts/checks.sh
 # Lists are split at white space, and a * in them is literal.
 set -f
+
+# The default of CoreDNS.
+readonly dns_cache_seconds=30
+
+# save FILE TEXT: replaces a file durably. An unchanged one is not written again, because the volume may be full.
+save() {
+    [ "$(cat "$1" 2>/dev/null)" != "$2" ] || return 0
+    echo "$2" >"$1.new"
+    sync "$1.new"
+    mv "$1.new" "$1"
+    sync "${1%/*}"
+}
 
 add_super_user() {
     local digest escaped
@@ -20,34 +37,17 @@ add_super_user() {
 choose_member_list() {
     local file=$ZOO_DATA_DIR/first-member-list
     ((ZOO_MY_ID <= replica_count)) || fail "replicaCount is $replica_count, which leaves out this pod. Scale with helm upgrade, not kubectl scale."
-    if [[ ! -s $file || ! -d $ZOO_DATA_DIR/version-2/ringkeeper ]]; then
-        member_list "$replica_count" >"$file.new"
-        sync "$file.new"
-        mv "$file.new" "$file"
-        sync "$ZOO_DATA_DIR"
-    fi
+    if [ ! -s "$file" ] || ! has_own_data; then save "$file" "$(member_list "$replica_count")"; fi
     ZOO_SERVERS=$(<"$file")
     grep -qF "server.$ZOO_MY_ID=$(host_of "$ZOO_MY_ID"):" "$file" ||
         fail "this volume belongs to a pod with another name or namespace; see $file. To move data, restore a backup."
     export ZOO_SERVERS
 }
 
-# Restores the backup once. A record on the volume lets the pod restart afterwards.
-restore() {
-    local record=$ZOO_DATA_DIR/restored-at
-    [ "$(cat "$record" 2>/dev/null)" != "$RESTORE_FROM $RESTORE_AT" ] || return 0
-    [ ! -e "$record" ] || fail "this volume has another restored state. To replace it, uninstall the release and delete its claims."
-    [ -d "/backup/$RESTORE_FROM" ] || fail "the claim has no backup of $RESTORE_FROM. Set restore.from to one of: $(ls -m --ignore=lost+found /backup)"
-    [ -s "$ZOO_DATA_DIR/myid" ] || echo "$ZOO_MY_ID" >"$ZOO_DATA_DIR/myid"
-    # The settings may contain passwords.
-    (umask 077 && : >/conf/restore.cfg)
+# Prints the fixed list, or the one that it would be, without client ports.
+fixed_list() {
     # shellcheck disable=SC2086 # one line for each word
-    printf '%s\n' "dataDir=$ZOO_DATA_DIR" "dataLogDir=$ZOO_DATA_LOG_DIR" "initLimit=$ZOO_INIT_LIMIT" "syncLimit=$ZOO_SYNC_LIMIT" \
-        clientPort=2181 $ZOO_SERVERS $ZOO_CFG_EXTRA >/conf/restore.cfg
-    # shellcheck disable=SC2086 # one word for each option
-    ringkeeper restore ${SERVER_JVMFLAGS:-} --at "$RESTORE_AT" "/backup/$RESTORE_FROM" /conf/restore.cfg
-    echo "$RESTORE_FROM $RESTORE_AT" >"$record"
-    sync "$record"
+    printf '%s\n' ${ZOO_SERVERS:-$(member_list "$replica_count")} | sed 's/;.*//'
 }
 
 # The server checks its key stores for changes by itself.
@@ -55,9 +55,34 @@ follow_certificates() {
     while sleep 5; do combine_certificates || true; done
 }
 
+# Delays an import. ZooKeeper finds this pod only through DNS, and the next pod is replaced as soon as this one is ready.
+wait_for_dns() {
+    ((ZOO_MY_ID > 1)) && has_file "$ZOO_DATA_DIR" 'snapshot.*' || return 0
+    ! has_file "$ZOO_DATA_LOG_DIR" '*.ringkeeper-has-newer-data' || return 0
+    echo "waiting for $dns_cache_seconds seconds, until ZooKeeper can find this pod's new address"
+    sleep $dns_cache_seconds
+}
+
+mkdir -p /conf/scripts
+cp -L /scripts/{values,prelude,stop}.sh /conf/scripts
+
+check_volumes
+[ "${MEMBER_CHECKS:-}" != true ] || check_member_list
+mkdir -p "$ZOO_DATA_DIR"
+[ -s "$ZOO_DATA_DIR/myid" ] || save "$ZOO_DATA_DIR/myid" "$ZOO_MY_ID"
+
 [ ! -d /super ] || add_super_user
-[ -n "${ZOO_SERVERS:-}" ] || choose_member_list
-[ -z "${RESTORE_AT:-}" ] || restore
+if [ -n "${ZOO_SERVERS:-}" ]; then
+    save "$ZOO_DATA_DIR/fixed-member-list" "$(fixed_list)"
+else
+    choose_member_list
+fi
+if [ "${MEMBER_CHECKS:-}" = true ]; then
+    check_data_limit
+    wait_for_predecessor
+fi
+[ "${RINGKEEPER_MIGRATE:-}" != from-zookeeper ] || wait_for_dns
+[ -z "${RESTORE_AT:-}" ] || bash /scripts/restore.sh
 if [ -d /tls ]; then follow_certificates & fi
 
 # /conf survives a restart of the container. The entry point generates this file only if it is missing.

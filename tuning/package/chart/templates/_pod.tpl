@@ -1,13 +1,24 @@
 {{/* The fields that the pods of the members and of the jobs share. */}}
 {{- define "ringkeeper.podFields" -}}
-{{- $context := .Values.podSecurityContext -}}
-{{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
-{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- $context := deepCopy .Values.podSecurityContext -}}
+{{- range $id := list "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- if $.Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- $_ := unset $context $id -}}
+{{- else if and $.Values.bitnami (eq (get $context $id | int) 1000) -}}
+{{- /* Bitnami's files belong to 1001, and some kinds of volume ignore fsGroup. */ -}}
+{{- $_ := set $context $id 1001 -}}
+{{- end -}}
 {{- end -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext: {{- toYaml $context | nindent 2 }}
-{{- range $field := list "imagePullSecrets" "serviceAccountName" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with concat (default list (.Values.global).imagePullSecrets) (default list .Values.imagePullSecrets) }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- range $field := list "serviceAccountName" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- with get $.Values $field }}
 {{ dict $field . | toYaml }}
 {{- end }}
@@ -20,9 +31,15 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 {{- end -}}
 
+{{/* The variable with which a script notices that it runs in another namespace than it was rendered for. */}}
+{{- define "ringkeeper.namespaceVariable" -}}
+- { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+{{- end -}}
+
 {{/* The Secrets that a pod mounts, by the name of their volume. A dash in that name is a slash in the path. */}}
 {{- define "ringkeeper.secrets" -}}
 super: {{ include "ringkeeper.superSecret" . | quote }}
+tls-admin: {{ include "ringkeeper.adminSecret" . | quote }}
 tls-client: {{ .Values.tls.client.existingSecret | quote }}
 tls-members: {{ .Values.tls.members.existingSecret | quote }}
 sasl: {{ .Values.sasl.existingSecret | quote }}
@@ -36,21 +53,30 @@ sasl: {{ .Values.sasl.existingSecret | quote }}
 {{- end }}
 {{- end -}}
 
+{{/* A pod that names the key of the generated password starts only once the key exists. */}}
 {{- define "ringkeeper.secretVolumes" -}}
 {{- range $volume, $secret := include "ringkeeper.secrets" . | fromYaml }}
-{{- if $secret }}
+{{- if and $secret (eq $volume "super") (not $.Values.superUser.existingSecret) }}
+- { name: super, secret: { secretName: {{ quote $secret }}, items: [{ key: password, path: password }] } }
+{{- else if $secret }}
 - { name: {{ $volume }}, secret: { secretName: {{ quote $secret }} } }
 {{- end }}
 {{- end }}
 {{- end -}}
 
-{{/* The template of a pod that runs a script once. It takes `root`, `arguments`, and optionally a `claim` for /backup. */}}
+{{/* The labels and the annotations of a job's pod. */}}
+{{- define "ringkeeper.jobMetadata" -}}
+{{- $selector := include "ringkeeper.jobSelector" . | fromYaml -}}
+labels: {{- merge $selector (default dict .Values.jobPodLabels) (default dict .Values.commonLabels) | toYaml | nindent 2 }}
+{{- with .Values.jobPodAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{/* The template of a pod that runs a script once. It takes `root` and bash's `arguments`. */}}
 {{- define "ringkeeper.jobPod" -}}
 {{- $root := .root -}}
-metadata:
-  labels:
-    {{- include "ringkeeper.jobSelector" $root | nindent 4 }}
-    {{- with $root.Values.commonLabels }}{{ toYaml . | nindent 4 }}{{ end }}
+metadata: {{- include "ringkeeper.jobMetadata" $root | nindent 2 }}
 spec:
   restartPolicy: Never
   terminationGracePeriodSeconds: 1
@@ -58,21 +84,38 @@ spec:
   containers:
     - name: ringkeeper
       {{- include "ringkeeper.containerFields" $root | nindent 6 }}
-      command: {{ prepend .arguments "bash" | toJson }}
+      {{- /* Kubernetes expands $(NAME), and reduces $$ to $. */}}
+      command: {{ prepend .arguments "bash" | toJson | replace "$" "$$" }}
+      env: {{- include "ringkeeper.namespaceVariable" $root | nindent 8 }}
       terminationMessagePolicy: FallbackToLogsOnError
       resources: {{- toYaml $root.Values.jobResources | nindent 8 }}
       volumeMounts:
         - { name: conf, mountPath: /conf }
         - { name: scripts, mountPath: /scripts }
         {{- with include "ringkeeper.secretMounts" $root }}{{ trim . | nindent 8 }}{{ end }}
-        {{- if .claim }}
-        - { name: backup, mountPath: /backup }
-        {{- end }}
   volumes:
     - { name: conf, emptyDir: { medium: Memory } }
     - { name: scripts, configMap: { name: {{ include "ringkeeper.fullname" $root }}-scripts } }
     {{- with include "ringkeeper.secretVolumes" $root }}{{ trim . | nindent 4 }}{{ end }}
-    {{- with .claim }}
-    - { name: backup, persistentVolumeClaim: { claimName: {{ quote . }} } }
-    {{- end }}
+{{- end -}}
+
+{{/* The members' probes, before the values adjust them. */}}
+{{- define "ringkeeper.probes" -}}
+# Kubernetes ignores the image's health check. The next two probes have its tolerances.
+# The first allows an hour for loading the data.
+startupProbe:
+  httpGet: { path: /live, port: admin }
+  periodSeconds: 1
+  timeoutSeconds: 5
+  failureThreshold: 3600
+# /live does not depend on a quorum, which a restart would not bring back.
+livenessProbe:
+  httpGet: { path: /live, port: admin }
+  periodSeconds: 5
+  timeoutSeconds: 5
+  failureThreshold: 18
+readinessProbe:
+  httpGet: { path: /ready, port: admin }
+  periodSeconds: 2
+  timeoutSeconds: 2
 {{- end -}}

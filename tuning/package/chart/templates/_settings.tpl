@@ -7,9 +7,13 @@
 
 {{- $words := list -}}
 {{- range $key, $value := $settings -}}
-{{- /* Without toJson, a large number would get an exponent. */ -}}
-{{- $text := ternary $value (toJson $value) (kindIs "string" $value) -}}
-{{- $text = $text | replace "\\" "\\\\" | replace " " "\\u0020" | replace "\t" "\\t" | replace "\n" "\\n" -}}
+{{- $text := include "ringkeeper.text" $value -}}
+{{- /* YAML reads yes and no as booleans, but these settings know only those words. */ -}}
+{{- if has $key (list "forceSync" "leaderServes" "skipACL") -}}
+{{- $text = get (dict "true" "yes" "false" "no") $text | default $text -}}
+{{- end -}}
+{{- $text = $text | replace "\\" "\\\\" | replace " " "\\u0020" | replace "\t" "\\t" -}}
+{{- $text = $text | replace "\n" "\\n" | replace "\r" "\\r" | replace "\f" "\\f" -}}
 {{- /* Kubernetes expands $(NAME), and reduces $$ to $. */ -}}
 {{- $words = append $words (printf "%s=%s" $key ($text | replace "$" "$$")) -}}
 {{- end -}}
@@ -21,7 +25,11 @@
 {{- $words := list -}}
 {{- range $key, $value := .Values.config -}}
 {{- if include "ringkeeper.isProperty" $key -}}
-{{- $words = append $words (printf "-D%s=%s" $key (ternary $value (toJson $value) (kindIs "string" $value))) -}}
+{{- $text := include "ringkeeper.text" $value -}}
+{{- if regexMatch `\s` $text -}}
+{{- fail (printf "config.%s becomes a -D option, which cannot have white space. Remove that from %q." $key $text) -}}
+{{- end -}}
+{{- $words = append $words (printf "-D%s=%s" $key ($text | replace "$" "$$")) -}}
 {{- end -}}
 {{- end -}}
 {{ join " " $words }}
@@ -39,9 +47,9 @@
 # When a pod starts, DNS may not know its name yet, or may return its previous address.
 quorumListenOnAllIPs: true
 # Other pods get only health checks and metrics, unless the backups need more.
-ringkeeper.admin.loopbackOnly: {{ empty .Values.backup.existingClaim }}
+ringkeeper.admin.loopbackOnly: {{ empty (include "ringkeeper.hasBackups" .) }}
 
-{{- if .Values.scaling.enabled }}
+{{- if include "ringkeeper.scales" . }}
 reconfigEnabled: true
 standaloneEnabled: false
 # New pods can outnumber the members, and must not start an ensemble of their own while those are away.
@@ -81,7 +89,21 @@ quorum.auth.serverRequireSasl: {{ eq $saslStage "required" }}
 {{- end }}
 {{- end -}}
 
-{{/* The certificate with which the admin port also accepts HTTPS: members, client, or none. */}}
+{{/* The values that an upgrade cannot change freely. scripts/before.sh compares the old ones with the new ones. */}}
+{{- define "ringkeeper.state" -}}
+bitnami: {{ default "" .Values.bitnami | quote }}
+scales: {{ not (empty (include "ringkeeper.scales" .)) }}
+tls_stage: {{ include "ringkeeper.memberTlsStage" . }}
+sasl_stage: {{ .Values.sasl.members.stage }}
+{{- end -}}
+
+{{/* The certificate with which the admin port also accepts HTTPS: members, client, admin, or none. */}}
 {{- define "ringkeeper.adminCertificate" -}}
-{{- if .Values.tls.members.existingSecret }}members{{ else if .Values.tls.client.existingSecret }}client{{ end -}}
+{{- if .Values.tls.members.existingSecret -}}
+members
+{{- else if .Values.tls.client.existingSecret -}}
+client
+{{- else if include "ringkeeper.hasBackups" . -}}
+admin
+{{- end -}}
 {{- end -}}

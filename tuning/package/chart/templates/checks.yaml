@@ -1,5 +1,4 @@
-{{- /* Refuses values that contradict each other, and steps that are unsafe for the running ensemble. It renders nothing. */ -}}
-{{- $name := include "ringkeeper.fullname" . -}}
+{{- /* Refuses values that contradict each other. It renders nothing. The pods check what depends on the cluster. */ -}}
 {{- $count := int .Values.replicaCount -}}
 {{- $sasl := .Values.sasl -}}
 
@@ -23,57 +22,23 @@
 {{- end -}}
 
 {{- $isAdminPortAccepted := or .Values.networkPolicy.enabled (hasKey .Values.config "ringkeeper.admin.loopbackOnly") -}}
-{{- if and .Values.backup.existingClaim (not $isAdminPortAccepted) -}}
-{{- fail "Backups open the admin port, through which a pod that changes the ACL of / could download or replace all data. Set networkPolicy.enabled=true. Or set an ACL on / and add `ringkeeper.admin.loopbackOnly: false` to config." -}}
+{{- if and (include "ringkeeper.hasBackups" .) (not $isAdminPortAccepted) -}}
+{{- fail "Backups open the admin port, through which a pod that changes the ACL of / could download or replace all data. Set networkPolicy.enabled=membersOnly. Or set an ACL on / and add `ringkeeper.admin.loopbackOnly: false` to config." -}}
 {{- end -}}
 
-{{- if .Values.restore.existingClaim -}}
-{{- if or (ne $count 1) (not .Values.scaling.enabled) -}}
-{{- fail "A restore needs replicaCount=1 and scaling.enabled=true. To add members afterwards, set restore.existingClaim to nothing in the same upgrade." -}}
+{{- if include "ringkeeper.isRestoring" . -}}
+{{- if or (ne $count 1) (not (include "ringkeeper.scales" .)) -}}
+{{- fail "A restore needs replicaCount=1 and scaling.enabled=true, and no takeover in progress. To add members afterwards, remove the values under restore in the same upgrade." -}}
 {{- end -}}
 {{- end -}}
 
-{{- /* `helm template` sees no cluster, and skips the rest. */ -}}
-{{- $used := list -}}
-{{- $spare := list -}}
-{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
-{{- if regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name -}}
-{{- if lt (.metadata.name | splitList "-" | last | int) $count -}}
-{{- $used = append $used .metadata.name -}}
-{{- else -}}
-{{- $spare = append $spare .metadata.name -}}
+{{- range $kind, $tls := .Values.tls -}}
+{{- if and $tls.issuerRef (not $tls.existingSecret) -}}
+{{- fail (printf "tls.%s.issuerRef needs the name of the Secret that cert-manager will write. Set tls.%s.existingSecret." $kind $kind) -}}
 {{- end -}}
-{{- end -}}
-{{- end -}}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-{{- $isNewEnsemble := or .Values.restore.existingClaim (not (or $live $used)) -}}
-{{- if and $spare $isNewEnsemble -}}
-{{- fail (printf "The claims %s may have the data of an earlier ensemble, which could run beside the new one after scaling. Install with the earlier replicaCount, use another release name, or uninstall this release and delete its claims first." (join ", " $spare)) -}}
 {{- end -}}
 
-{{- with $live -}}
-{{- $annotations := default dict .metadata.annotations -}}
-{{- $liveCount := int .spec.replicas -}}
-
-{{- if ne (hasKey $annotations "ringkeeper/scaling") $.Values.scaling.enabled -}}
-{{- fail (printf "scaling.enabled cannot change after the installation. Set it to %t." (not $.Values.scaling.enabled)) -}}
-{{- end -}}
-{{- if and (not $.Values.scaling.enabled) (ne $liveCount 0) (ne $liveCount $count) -}}
-{{- fail (printf "With scaling.enabled=false, two member lists could form two quorums. Keep replicaCount=%d." $liveCount) -}}
-{{- end -}}
-
-{{- $stages := list "disabled" "accepted" "used" "required" -}}
-{{- $ranks := dict "disabled" 0 "accepted" 1 "used" 2 "required" 3 -}}
-{{- $isRolledOut := and (eq (int .status.updatedReplicas) $liveCount) (eq (int .status.readyReplicas) $liveCount) -}}
-{{- range $kind, $stage := dict "tls" (include "ringkeeper.memberTlsStage" $) "sasl" $sasl.members.stage -}}
-{{- $from := get $ranks (get $annotations (printf "ringkeeper/member-%s" $kind) | default "disabled") -}}
-{{- $step := sub (get $ranks $stage) $from -}}
-{{- if and (gt $liveCount 1) (or (gt $step 1) (lt $step -1)) -}}
-{{- $next := index $stages (add $from (ternary 1 -1 (gt $step 0))) -}}
-{{- fail (printf "Members in the stages %s and %s of %s cannot connect to each other. Upgrade with %s.members.stage=%s first." (index $stages $from) $stage $kind $kind $next) -}}
-{{- end -}}
-{{- if and (gt $liveCount 1) (gt $step 0) (not $isRolledOut) -}}
-{{- fail (printf "The next stage of %s needs all members to have the current one. Wait for: kubectl rollout status --namespace %s statefulset/%s" $kind $.Release.Namespace $name) -}}
-{{- end -}}
-{{- end -}}
+{{- $longName := include "ringkeeper.longName" . -}}
+{{- if and .Values.bitnami (ne $longName (include "ringkeeper.fullname" .)) -}}
+{{- fail (printf "The name %s has more than 45 characters, so the pods would not get Bitnami's volumes. Install under another name, and import the data." $longName) -}}
 {{- end -}}

@@ -4,9 +4,10 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "ringkeeper.fullname" . }}
+  namespace: {{ quote .Release.Namespace }}
   labels: {{- include "ringkeeper.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: { {{ include "ringkeeper.selector" . }} }
+    matchLabels: { {{ include "ringkeeper.podSelector" . }} }
 {{- end }}

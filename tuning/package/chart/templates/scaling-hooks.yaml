@@ -1,20 +1,40 @@
-{{- if .Values.scaling.enabled -}}
 {{- /* Members leave the list before their pods go, and enter it after their pods have come. */ -}}
-{{- $hooks := dict "before" "pre-upgrade,pre-rollback" "after" "post-install,post-upgrade,post-rollback" -}}
-{{- range $phase, $events := $hooks }}
-{{- $arguments := list "/scripts/scale.sh" $phase (toString $.Values.replicaCount) (toString $.Values.scaling.timeoutSeconds) }}
+{{- $count := toString (int .Values.replicaCount) -}}
+{{- $seconds := toString (int .Values.scaling.timeoutSeconds) -}}
+{{- $hooks := dict -}}
+
+{{- /* A restore starts without an ensemble. */ -}}
+{{- if and (or .Values.scaling.enabled .Values.bitnami) (not (include "ringkeeper.isRestoring" .)) -}}
+{{- $state := include "ringkeeper.state" . | fromYaml -}}
+{{- $hosts := printf "%s-%%d.%s" (include "ringkeeper.fullname" .) (include "ringkeeper.domain" .) -}}
+{{- $arguments := list "-c" (.Files.Get "scripts/before.sh") "before.sh" $count $seconds $hosts -}}
+{{- $arguments = concat $arguments (list $state.bitnami (toString $state.scales) $state.tls_stage $state.sasl_stage) -}}
+{{- $pod := include "ringkeeper.jobPod" (dict "root" . "arguments" $arguments) | fromYaml -}}
+{{- /* Argo CD also runs this hook at the first sync, before any of these exist. */ -}}
+{{- range $pod.spec.volumes -}}
+{{- with or .configMap .secret }}{{ $_ := set . "optional" true }}{{ end -}}
+{{- end -}}
+{{- $_ := set $hooks "before" (dict "events" "pre-upgrade,pre-rollback" "pod" $pod) -}}
+{{- end -}}
+
+{{- if include "ringkeeper.scales" . -}}
+{{- $pod := include "ringkeeper.jobPod" (dict "root" . "arguments" (list "/scripts/scale.sh" "after" $count $seconds)) | fromYaml -}}
+{{- $_ := set $hooks "after" (dict "events" "post-install,post-upgrade,post-rollback" "pod" $pod) -}}
+{{- end -}}
+
+{{- range $phase, $hook := $hooks }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "ringkeeper.fullname" $ }}-scale-{{ $phase }}
+  namespace: {{ quote $.Release.Namespace }}
   labels: {{- include "ringkeeper.labels" $ | nindent 4 }}
   annotations:
-    helm.sh/hook: {{ $events }}
+    helm.sh/hook: {{ $hook.events }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
-  template: {{- include "ringkeeper.jobPod" (dict "root" $ "arguments" $arguments) | nindent 4 }}
-{{- end }}
+  template: {{- toYaml $hook.pod | nindent 4 }}
 {{- end }}

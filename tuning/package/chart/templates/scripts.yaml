@@ -2,6 +2,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "ringkeeper.fullname" . }}-scripts
+  namespace: {{ quote .Release.Namespace }}
   labels: {{- include "ringkeeper.labels" . | nindent 4 }}
 data:
   # The pods do not restart when this changes, so scaling leaves the members running.
@@ -13,4 +14,8 @@ data:
     has_client_tls={{ ne .Values.tls.client.existingSecret "" }}
     admin_certificate={{ include "ringkeeper.adminCertificate" . }}
     auth_scheme={{ ternary "sasl" "digest" .Values.sasl.required }}
+    is_restoring={{ not (empty (include "ringkeeper.isRestoring" .)) }}
+    {{- range $variable, $value := include "ringkeeper.state" . | fromYaml }}
+    {{ $variable }}={{ $value }}
+    {{- end }}
   {{- (.Files.Glob "scripts/*").AsConfig | nindent 2 }}

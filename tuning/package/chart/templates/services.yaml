@@ -1,4 +1,5 @@
 {{- $name := include "ringkeeper.fullname" . -}}
+{{- $labels := include "ringkeeper.labels" . | fromYaml -}}
 {{- define "ringkeeper.clientPorts" -}}
 {{- if .Values.tls.client.plaintext }}
     - { name: client, port: 2181 }
@@ -11,15 +12,15 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-members
+  name: {{ include "ringkeeper.membersService" . }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
-    {{- include "ringkeeper.labels" . | nindent 4 }}
-    app.kubernetes.io/component: members
+    {{- merge (dict "app.kubernetes.io/component" "members") $labels | toYaml | nindent 4 }}
 spec:
   clusterIP: None
   # A member is ready only when it has a leader, and the members need these names to elect one.
   publishNotReadyAddresses: true
-  selector: { {{ include "ringkeeper.selector" . }} }
+  selector: { {{ include "ringkeeper.podSelector" . }} }
   ports:
     {{- include "ringkeeper.clientPorts" . }}
     - { name: quorum, port: 2888 }
@@ -31,9 +32,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
-    {{- include "ringkeeper.labels" . | nindent 4 }}
-    app.kubernetes.io/component: clients
+    {{- merge (dict "app.kubernetes.io/component" "clients") $labels | toYaml | nindent 4 }}
   {{- with .Values.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -41,6 +42,6 @@ spec:
   {{- if ne .Values.service.type "ClusterIP" }}
   type: {{ .Values.service.type }}
   {{- end }}
-  selector: { {{ include "ringkeeper.selector" . }} }
+  selector: { {{ include "ringkeeper.podSelector" . }} }
   ports:
     {{- include "ringkeeper.clientPorts" . }}

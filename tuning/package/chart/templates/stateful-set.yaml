@@ -1,30 +1,28 @@
 {{- $name := include "ringkeeper.fullname" . -}}
-{{- $selector := include "ringkeeper.selector" . -}}
+{{- $selector := include "ringkeeper.podSelector" . -}}
 {{- $hasScript := include "ringkeeper.hasStartScript" . -}}
 {{- $client := .Values.tls.client -}}
 {{- $persistence := .Values.persistence -}}
-{{- $stages := dict "tls" (include "ringkeeper.memberTlsStage" .) "sasl" .Values.sasl.members.stage -}}
-{{- $annotations := ternary (dict "ringkeeper/scaling" "enabled") dict .Values.scaling.enabled -}}
-{{- range $kind, $stage := $stages -}}
-{{- if ne $stage "disabled" }}{{ $_ := set $annotations (printf "ringkeeper/member-%s" $kind) $stage }}{{ end -}}
-{{- end -}}
+{{- $scales := include "ringkeeper.scales" . -}}
+{{- $dataDir := ternary "/data" "/data/data" (empty .Values.bitnami) -}}
+{{- $logVolume := ternary "log" "data-log" (empty .Values.bitnami) -}}
+{{- $stopSeconds := add .Values.preStopSeconds .Values.shutdownSeconds -}}
+{{- $hasChecks := include "ringkeeper.hasMemberChecks" . -}}
+{{- $waitSeconds := ternary 0 (dig "memberChecks" "quorumWaitSeconds" 86400 .Values.AsMap | int) (empty $hasChecks) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
   labels: {{- include "ringkeeper.labels" . | nindent 4 }}
-  {{- with $annotations }}
-  # The next upgrade checks its values against these.
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
 spec:
-  serviceName: {{ $name }}-members
+  serviceName: {{ include "ringkeeper.membersService" . }}
   # The member list must have exactly these pods, so do not use `kubectl scale`.
   replicas: {{ .Values.replicaCount }}
   # The default policy would wait for the first pod, which cannot become ready alone.
   podManagementPolicy: Parallel
   # An update replaces one pod at a time. It continues when that pod is ready.
-  {{- if .Values.scaling.enabled }}
+  {{- if $hasScript }}
   # With the partition, a pod that is deleted during a stalled update returns with the new template.
   updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
   {{- else }}
@@ -34,9 +32,8 @@ spec:
     matchLabels: { {{ $selector }} }
   template:
     metadata:
-      labels:
-        {{- include "ringkeeper.labels" . | nindent 8 }}
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- $labels := include "ringkeeper.labels" . | fromYaml }}
+      labels: {{- merge (printf "{ %s }" $selector | fromYaml) (default dict .Values.podLabels) $labels | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -76,7 +73,10 @@ spec:
       {{- end }}
       {{- include "ringkeeper.podFields" . | nindent 6 }}
       # Includes preStop. A graceful shutdown completes in-flight requests and transfers leadership.
-      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds .Values.shutdownSeconds }}
+      terminationGracePeriodSeconds: {{ add $waitSeconds $stopSeconds }}
+      {{- with concat (default list .Values.initContainers) (include "ringkeeper.restoreInitContainers" . | fromYamlArray) }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: ringkeeper
           {{- include "ringkeeper.containerFields" . | nindent 10 }}
@@ -88,18 +88,29 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
-            {{- if not .Values.scaling.enabled }}
+            {{- if $hasScript }}
+            {{- include "ringkeeper.namespaceVariable" . | nindent 12 }}
+            - { name: MEMBER_CHECKS, value: {{ not (empty $hasChecks) | quote }} }
+            {{- end }}
+            {{- if not $scales }}
+            {{- $clientPort := ternary ";2181" "" (and $client.plaintext (empty .Values.bitnami)) }}
             - name: ZOO_SERVERS
               value: >-
                 {{- range $ordinal := until (int .Values.replicaCount) }}
-                server.{{ add1 $ordinal }}={{ $name }}-{{ $ordinal }}.{{ $name }}-members:2888:3888{{ if $client.plaintext }};2181{{ end }}
+                server.{{ add1 $ordinal }}={{ $name }}-{{ $ordinal }}.{{ include "ringkeeper.domain" $ }}:2888:3888{{ $clientPort }}
                 {{- end }}
             {{- end }}
-            - { name: ZOO_DATA_LOG_DIR, value: {{ ternary "/datalog" "/data" $persistence.log.enabled }} }
+            {{- with include "ringkeeper.migration" . }}
+            - { name: RINGKEEPER_MIGRATE, value: {{ . }} }
+            {{- end }}
+            {{- if .Values.bitnami }}
+            - { name: ZOO_DATA_DIR, value: {{ $dataDir }} }
+            {{- end }}
+            - { name: ZOO_DATA_LOG_DIR, value: {{ ternary "/datalog" $dataDir $persistence.log.enabled }} }
             - { name: ZOO_INIT_LIMIT, value: "10" }
             - { name: ZOO_SYNC_LIMIT, value: "5" }
             # The web page reads the other members' latencies with mntr.
-            - { name: ZOO_4LW_COMMANDS_WHITELIST, value: "srvr,mntr" }
+            - { name: ZOO_4LW_COMMANDS_WHITELIST, value: "srvr,mntr{{ if .Values.bitnami }},ruok{{ end }}" }
             # When a pod starts, DNS may not know its name yet, or may return its previous address.
             # With loopbackOnly, other pods get only health checks and metrics. Use `kubectl port-forward` for the rest.
             - { name: ZOO_CFG_EXTRA, value: {{ include "ringkeeper.settings" . | quote }} }
@@ -115,10 +126,7 @@ spec:
             {{- if .Values.sasl.required }}
             - { name: RINGKEEPER_AUTH_FILE, value: /conf/super.auth }
             {{- end }}
-            {{- if .Values.restore.existingClaim }}
-            - { name: RESTORE_FROM, value: {{ default $name .Values.restore.from | quote }} }
-            - { name: RESTORE_AT, value: {{ quote .Values.restore.at }} }
-            {{- end }}
+            {{- with include "ringkeeper.restoreVariables" . }}{{ trim . | nindent 12 }}{{ end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             {{- if $client.plaintext }}
@@ -133,39 +141,36 @@ spec:
           # The Service needs a moment to stop sending clients to a terminating pod.
           lifecycle:
             preStop:
+              {{- if $hasChecks }}
+              # The script first waits until the other members are a quorum.
+              exec: { command: [bash, /conf/scripts/stop.sh, {{ quote $waitSeconds }}, "{{ int .Values.preStopSeconds }}", "{{ int .Values.shutdownSeconds }}"] }
+              {{- else }}
               exec: { command: [sleep, {{ quote .Values.preStopSeconds }}] }
-          # Kubernetes ignores the image's health check. The next two probes have its tolerances.
-          # The first allows an hour for loading the data.
-          startupProbe:
-            httpGet: { path: /live, port: admin }
-            periodSeconds: 1
-            timeoutSeconds: 5
-            failureThreshold: 3600
-          # /live does not depend on a quorum, which a restart would not bring back.
-          livenessProbe:
-            httpGet: { path: /live, port: admin }
-            periodSeconds: 5
-            timeoutSeconds: 5
-            failureThreshold: 18
-          readinessProbe:
-            httpGet: { path: /ready, port: admin }
-            periodSeconds: 2
-            timeoutSeconds: 2
+              {{- end }}
+          {{- $probes := include "ringkeeper.probes" . | fromYaml }}
+          {{- if $hasChecks }}
+          {{- /* A member that hangs does not wait for the others. */}}
+          {{- $_ := set $probes.startupProbe "terminationGracePeriodSeconds" $stopSeconds }}
+          {{- $_ := set $probes.livenessProbe "terminationGracePeriodSeconds" $stopSeconds }}
+          {{- end }}
+          {{- range $probe, $defaults := $probes }}
+          {{ $probe }}: {{- mergeOverwrite $defaults (get $.Values $probe | default dict) | toYaml | nindent 12 }}
+          {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - { name: conf, mountPath: /conf }
             - { name: data, mountPath: /data }
             {{- if $persistence.log.enabled }}
-            - { name: log, mountPath: /datalog }
+            - { name: {{ $logVolume }}, mountPath: /datalog }
             {{- end }}
             {{- if $hasScript }}
             - { name: scripts, mountPath: /scripts }
             {{- end }}
             {{- with include "ringkeeper.secretMounts" . }}{{ trim . | nindent 12 }}{{ end }}
-            {{- if .Values.restore.existingClaim }}
-            - { name: backup, mountPath: /backup }
-            {{- end }}
+            {{- with include "ringkeeper.restoreMounts" . }}{{ trim . | nindent 12 }}{{ end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- with .Values.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
         {{- if $hasScript }}
         # It has keys and passwords.
@@ -175,20 +180,25 @@ spec:
         - { name: conf, emptyDir: {} }
         {{- end }}
         {{- with include "ringkeeper.secretVolumes" . }}{{ trim . | nindent 8 }}{{ end }}
-        {{- with .Values.restore.existingClaim }}
-        - { name: backup, persistentVolumeClaim: { claimName: {{ quote . }} } }
-        {{- end }}
+        {{- with include "ringkeeper.restoreVolumes" . }}{{ trim . | nindent 8 }}{{ end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  # The fields that Kubernetes would add are written out, because tools compare this list as a whole.
   volumeClaimTemplates:
     {{- $volumes := dict "data" $persistence }}
-    {{- if $persistence.log.enabled }}{{ $_ := set $volumes "log" $persistence.log }}{{ end }}
+    {{- if $persistence.log.enabled }}{{ $_ := set $volumes $logVolume $persistence.log }}{{ end }}
     {{- range $volume, $claim := $volumes }}
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: {{ $volume }}
+        {{- with $persistence.annotations }}
+        annotations: {{- toYaml . | nindent 10 }}
+        {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $claim.storageClass }}
-        storageClassName: {{ quote . }}
+        volumeMode: Filesystem
+        {{- with coalesce $claim.storageClass ($.Values.global).storageClass ($.Values.global).defaultStorageClass }}
+        storageClassName: {{ ternary "" . (eq . "-") | quote }}
         {{- end }}
         resources:
           requests: { storage: {{ $claim.size }} }

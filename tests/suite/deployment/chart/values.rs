@@ -1,0 +1,128 @@
+//! Values as users write them in a file, and those that add to the pods.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::{ALL_FEATURES, find, job_pods, member_pod, resources, template, variable};
+use crate::command_line::assertions::assert_contains;
+use crate::deployment::kubernetes::list;
+
+/// Returns the resources for a values file with this text.
+fn resources_for(yaml: &str) -> Vec<Value> {
+    let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+    let file = folder.path().join("values.yaml");
+    fs::write(&file, yaml).expect("the disk has room");
+    resources(&[], &[&format!("--values={}", file.display())])
+}
+
+/// Regression: YAML made `true` of `yes`, which the server took for the opposite.
+#[test]
+#[ignore = "needs other programs"]
+fn every_setting_with_yes_and_no_keeps_those_words() {
+    let reference = include_str!("../../../../docs/reference/settings.md");
+    let rows = reference.lines().filter(|row| row.contains("| yes, no |"));
+    let keys: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
+    assert!(keys.contains(&"skipACL"), "{keys:?}");
+
+    for word in ["yes", "no"] {
+        let entries: Vec<String> = keys.iter().map(|key| format!("{key}: {word}")).collect();
+        let all = resources_for(&format!("config: {{ {} }}", entries.join(", ")));
+        for key in &keys {
+            assert_contains(variable(&all, "ZOO_CFG_EXTRA"), &format!("{key}={word}"));
+        }
+    }
+}
+
+/// Regression: the tag became `2.0270105e+07`, and a carriage return ended a line of `zoo.cfg`.
+#[test]
+#[ignore = "needs other programs"]
+fn numbers_and_special_characters_stay_as_they_were_written() {
+    let all = resources_for(
+        r#"
+image: { tag: 20270105 }
+memberChecks: { quorumWaitSeconds: 1000000 }
+config: { ssl.keyStore.password: "a\\b\r\nc$(POD_NAME)", java.security.auth.login.config: /$(POD_NAME) }
+"#,
+    );
+    let container = &member_pod(&all)["spec"]["containers"][0];
+    assert_eq!(container["image"], "ringkeeper:20270105");
+    assert_eq!(container["lifecycle"]["preStop"]["exec"]["command"][2], "1000000");
+    assert_contains(variable(&all, "ZOO_CFG_EXTRA"), r"password=a\\b\r\nc$$(POD_NAME)");
+    assert_contains(variable(&all, "SERVER_JVMFLAGS"), "config=/$$(POD_NAME)");
+}
+
+/// Regression: the chart ignored them.
+#[test]
+#[ignore = "needs other programs"]
+fn the_global_values_of_a_parent_chart_apply() {
+    let all = resources_for(
+        "
+global: { imagePullSecrets: [first, { name: second }], storageClass: shared }
+imagePullSecrets: [{ name: own }]
+persistence: { log: { enabled: true, storageClass: fast } }
+",
+    );
+    let secrets = json!([{ "name": "first" }, { "name": "second" }, { "name": "own" }]);
+    for pod in job_pods(&all).chain([member_pod(&all)]) {
+        assert_eq!(pod["spec"]["imagePullSecrets"], secrets);
+    }
+    let claims = list(&find(&all, "StatefulSet")["spec"]["volumeClaimTemplates"]);
+    assert_eq!(claims[0]["spec"]["storageClassName"], "shared");
+    assert_eq!(claims[1]["spec"]["storageClassName"], "fast");
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn additions_reach_the_pods_and_the_claims() {
+    let all = resources(&ALL_FEATURES, &[]);
+    let pod = &member_pod(&all)["spec"];
+    assert_eq!(pod["initContainers"][0]["name"], "prepare");
+    assert_eq!(pod["containers"][1]["name"], "agent");
+
+    let probe = &pod["containers"][0]["readinessProbe"];
+    assert_eq!(probe["periodSeconds"], 7);
+    assert_eq!(probe["httpGet"]["path"], "/ready");
+
+    for claim in list(&find(&all, "StatefulSet")["spec"]["volumeClaimTemplates"]) {
+        assert_eq!(claim["metadata"]["annotations"]["note"], "e");
+    }
+    for job in job_pods(&all) {
+        assert_eq!(job["metadata"]["labels"]["mesh"], "off");
+        assert_eq!(job["metadata"]["annotations"]["inject"], "no");
+    }
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn only_an_extra_object_that_is_a_string_is_a_template() {
+    let all = resources_for(
+        r#"
+extraObjects:
+  - { apiVersion: v1, kind: ConfigMap, metadata: { name: "{{ kept }}" } }
+  - "{ apiVersion: v1, kind: ConfigMap, metadata: { name: {{ .Release.Name }}-extra } }"
+"#,
+    );
+    for name in ["{{ kept }}", "ringkeeper-extra"] {
+        assert!(all.iter().any(|object| object["metadata"]["name"] == name), "{name}");
+    }
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn a_certificate_names_the_members_and_the_service() {
+    let values = ["tls.members.existingSecret=keys,tls.members.issuerRef.name=ca"];
+    let rendered = template(
+        &values,
+        &["--namespace=shop", "--show-only=templates/certificates.yaml"],
+    );
+    let rendered = rendered.expect_success("helm template").stdout;
+    for line in [
+        "secretName: \"keys\"",
+        "- \"*.ringkeeper-members.shop.svc\"",
+        "- ringkeeper.shop.svc",
+    ] {
+        assert_contains(&rendered, &format!("{line}\n"));
+    }
+}

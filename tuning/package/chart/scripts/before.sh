@@ -1,0 +1,55 @@
+# shellcheck shell=bash disable=SC2154 # values.sh is generated
+# before.sh COUNT SECONDS HOSTS BITNAMI SCALES TLS_STAGE SASL_STAGE: refuses an upgrade to these values if it is unsafe, and removes
+# the members whose pods will go. HOSTS is a format for a pod's number.
+#
+# The hook contains this script. /scripts is what the running release has installed: ours, Bitnami's, or nothing.
+set -euo pipefail
+count=$1 seconds=$2 hosts=$3 new_bitnami=$4 new_scales=$5
+
+fail() {
+    printf 'error: %s\n' "$*" >&2
+    exit 1
+}
+
+# shellcheck disable=SC2059 # it is a format
+has_pod() { getent hosts "$(printf "$hosts" "$1")" >/dev/null; }
+
+# With another count, a minority of ZooKeeper's members could become the whole ensemble, and lack the last writes.
+check_takeover() {
+    [ -n "$new_bitnami" ] || fail "this release runs Bitnami's chart. Set bitnami=takeover, so that the pods keep its data."
+    [ "$new_bitnami" != 'done' ] || fail "the data has not been imported yet. Set bitnami=takeover."
+    ! has_pod "$count" || fail "Bitnami's release has more than $count pods. Set replicaCount to their number."
+    has_pod $((count - 1)) ||
+        fail "Bitnami's release has no running pod $((count - 1)). Set replicaCount and clusterDomain as in that release, and start all its pods."
+}
+
+# check_stage KIND OLD NEW: members can connect to each other only if their stages are at most one apart.
+check_stage() {
+    local stages=(disabled accepted used required) step
+    local -A ranks=([disabled]=0 [accepted]=1 [used]=2 [required]=3)
+    step=$((ranks[$3] - ranks[$2]))
+    ((replica_count == 1 || step * step <= 1)) ||
+        fail "members in the stages $2 and $3 of $1 cannot connect to each other. Upgrade with" \
+            "$1.members.stage=${stages[ranks[$2] + (step > 0 ? 1 : -1)]} first."
+}
+
+if [ ! -e /scripts/values.sh ]; then
+    if [ -e /scripts/setup.sh ] || { [ -n "$new_bitnami" ] && [ "$new_bitnami" != 'done' ] && has_pod 0; }; then check_takeover; fi
+    exit 0
+fi
+
+# An earlier chart lacks these variables.
+bitnami='' scales=$new_scales tls_stage=$6 sasl_stage=$7
+# shellcheck source=/dev/null
+. /scripts/values.sh
+
+[ "${bitnami:+set}" = "${new_bitnami:+set}" ] || fail "the value bitnami selects the pods' names and folders. Keep it at \"$bitnami\"."
+[[ $scales = false || $new_scales = true ]] || fail "the member list cannot become fixed again. Keep scaling.enabled=true and bitnami=\"$bitnami\"."
+[[ $scales = "$new_scales" || -n $bitnami ]] || fail "scaling.enabled cannot change after the installation. Set it to $scales."
+check_stage tls "$tls_stage" "$6"
+check_stage sasl "$sasl_stage" "$7"
+
+# An upgrade that does not scale must also work while the ensemble is down, because it may be the repair.
+[ "$count" != "$replica_count" ] || exit 0
+[ "$scales" = true ] || fail "the member list is fixed. Keep replicaCount=$replica_count. After a takeover, first upgrade with bitnami=done."
+exec bash /scripts/scale.sh before "$count" "$seconds"

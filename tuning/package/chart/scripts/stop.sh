@@ -1,0 +1,53 @@
+# shellcheck shell=bash disable=SC2154 # prelude.sh sets the variables
+# stop.sh WAIT DELAY SHUTDOWN: delays the stop of a member, by up to WAIT seconds until the others are a quorum, and then by DELAY
+# seconds for the Service. Kubernetes itself replaces the next pod of a rollout even if another one is down.
+#
+# It runs from a copy in /conf, because the chart that comes next may replace /scripts.
+
+ZOO_MY_ID=$((${POD_NAME##*-} + 1))
+# shellcheck source=/dev/null
+. /conf/scripts/prelude.sh
+use_credentials
+
+# Prints how many of the other voters serve, going by their names. DNS can have an old address for half a minute.
+count_serving() {
+    local others
+    others=$(addresses "$voters" "" "$port" | tr , '\n' | grep -vF "$(host_of "$ZOO_MY_ID"):" | paste -s -d ,)
+    ringkeeper status --json --server "$others" 2>/dev/null | grep -cE '"mode":"(leader|follower)"' || true
+}
+
+# Prints the same number as the leader knows it, which needs only the leader's name.
+count_synchronized() {
+    local id
+    for id in $(seq "$voters"); do metric "$id" synced_followers & done | sort -n | tail -n 1
+}
+
+# Succeeds while the ensemble serves, and would not without this member.
+is_needed() {
+    local voters wanted
+    admin_get "$ZOO_MY_ID" /ready >/dev/null || return 1
+    voters=$(metric "$ZOO_MY_ID" quorum_size)
+    ((voters >= 3 && ZOO_MY_ID <= voters)) || return 1
+
+    # The pod will not return if the release has been uninstalled, or leaves it out.
+    getent hosts "$domain" >/dev/null || return 1
+    wanted=$(sed -n 's/^replica_count=//p' /scripts/values.sh 2>/dev/null)
+    ((ZOO_MY_ID <= ${wanted:-voters})) || return 1
+
+    # ZooKeeper depends on DNS, so its return waits for that.
+    [[ $bitnami != return && $(count_synchronized) -gt $((voters / 2)) ]] && return 1
+    (($(count_serving) <= voters / 2))
+}
+
+logged_at=-60
+while ((SECONDS < $1)) && is_needed; do
+    if ((SECONDS >= logged_at + 60)); then
+        echo "this member keeps running, because too few of the others serve, and its stop would cost the quorum" >/proc/1/fd/2
+        logged_at=$SECONDS
+    fi
+    sleep 1
+done
+sleep "$2"
+
+# The grace period includes WAIT, so Kubernetes would not end a shutdown that hangs. A second SIGTERM does.
+(sleep "$3" && while kill -TERM 1; do sleep 1; done) </dev/null >/dev/null 2>&1 &
