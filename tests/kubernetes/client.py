@@ -39,6 +39,13 @@ def buffer(data: bytes) -> bytes:
     return struct.pack(">i", len(data)) + data
 
 
+def ask(address: str, command: str) -> str:
+    """Returns a server's response to a four-letter command."""
+    with socket.create_connection((address, 2181), REPLY_SECONDS) as connection:
+        connection.sendall(command.encode())
+        return connection.makefile().read()
+
+
 class Session:
     """A session on a single connection."""
 

@@ -1,19 +1,39 @@
 """One ensemble in a namespace of its own: the operator's commands, and the checks after each step."""
 
 import json
+import re
 import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from client import PARENT, Session, Tls, Writer
+from client import PARENT, Session, Tls, Writer, ask
 from images import Release, Releases
 from shell import Failure, check, run, wait_until
 
 NAME = "ringkeeper"
 # Five members with the chart's request would not fit on a small host.
 CPU_REQUEST = "50m"
+
+
+def base_values(release: Release) -> list[str]:
+    """Returns the values with which a release runs in this cluster."""
+    return [
+        f"image.repository={release.repository}",
+        f"image.tag={release.tag}",
+        f"resources.requests.cpu={CPU_REQUEST}",
+    ]
+
+
+def runs_zookeeper(pod: dict[str, Any]) -> bool:
+    """Returns whether a pod is one of Bitnami's chart."""
+    return pod["spec"]["containers"][0]["name"] == "zookeeper"
+
+
+def as_options(*values: str) -> list[str]:
+    """Returns the options of helm that set these values."""
+    return [f"--set={value}" for value in values]
 
 
 class Ensemble:
@@ -23,6 +43,10 @@ class Ensemble:
         self.namespace = namespace
         self.chart = chart
         self.releases = releases
+        # The StatefulSet and the clients' Service, and the labels of the members' pods.
+        self.name = NAME
+        self.selector = f"app.kubernetes.io/name={NAME}"
+        self.helm_program = "helm"
         # How the checks connect.
         self.tls: Tls | None = None
         self.acknowledged: set[str] = set()
@@ -40,21 +64,18 @@ class Ensemble:
 
     def helm(self, *words: str | Path) -> str:
         """Runs helm in the namespace."""
-        return run("helm", "--namespace", self.namespace, *words)
+        return run(self.helm_program, "--namespace", self.namespace, *words)
 
     def install(self, *values: str) -> None:
         """Installs the chart with these values, and waits until clients can connect."""
-        image = self.releases.current
-        values = (f"image.repository={image.repository}", f"image.tag={image.tag}", *values)
-        values = (f"resources.requests.cpu={CPU_REQUEST}", *values)
         began = time.monotonic()
-        self.helm("install", NAME, self.chart, "--wait", *[f"--set={value}" for value in values])
+        self.helm("install", NAME, self.chart, "--wait", *as_options(*base_values(self.releases.current), *values))
         self.wait_until_reachable()
         print(f"  installing: {time.monotonic() - began:.0f} s")
 
     def upgrade(self, *values: str, options: tuple[str, ...] = ("--wait",)) -> None:
         """Changes some values."""
-        self.helm("upgrade", NAME, self.chart, "--reuse-values", *options, *[f"--set={value}" for value in values])
+        self.helm("upgrade", NAME, self.chart, "--reuse-values", *options, *as_options(*values))
 
     def apply_manifest(self, release: Release) -> None:
         """Applies a release's plain manifest, and waits for its rollout."""
@@ -66,7 +87,7 @@ class Ensemble:
 
     def wait_for_rollout(self) -> None:
         """Waits until all pods are current and ready."""
-        self.kubectl("rollout", "status", f"statefulset/{NAME}", "--timeout=5m")
+        self.kubectl("rollout", "status", f"statefulset/{self.name}", "--timeout=5m")
 
     def wait_until_reachable(self) -> None:
         """Waits until the Service leads to a member."""
@@ -74,11 +95,11 @@ class Ensemble:
 
     def service_address(self) -> str:
         """Returns the address of the clients' Service."""
-        return self.get("service", NAME)["spec"]["clusterIP"]
+        return self.get("service", self.name)["spec"]["clusterIP"]
 
     def pods(self) -> list[dict[str, Any]]:
         """Returns the members' pods, in the order of their numbers."""
-        return self.get("pods", f"--selector=app.kubernetes.io/name={NAME}")["items"]
+        return self.get("pods", f"--selector={self.selector}")["items"]
 
     def containers(self) -> list[dict[str, Any]]:
         """Returns the status of each member's container."""
@@ -86,15 +107,31 @@ class Ensemble:
 
     def exec(self, number: int, *words: str) -> str:
         """Runs `ringkeeper` in a pod."""
-        return self.kubectl("exec", f"{NAME}-{number}", "--", "ringkeeper", *words)
+        return self.kubectl("exec", f"{self.name}-{number}", "--", "ringkeeper", *words)
 
     def modes(self) -> list[str]:
         """Returns each member's role, if all of them serve."""
-        return [json.loads(self.exec(number, "status", "--json"))["mode"] for number in range(len(self.pods()))]
+        return [self._mode(number, pod) for number, pod in enumerate(self.pods())]
+
+    def _mode(self, number: int, pod: dict[str, Any]) -> str:
+        if not runs_zookeeper(pod):
+            return json.loads(self.exec(number, "status", "--json"))["mode"]
+        mode = re.search("Mode: (.*)", ask(pod["status"].get("podIP", ""), "srvr"))
+        if not mode:
+            raise Failure(f"{pod['metadata']['name']} does not serve")
+        return mode[1]
+
+    def password(self) -> str:
+        """Returns the super user's generated password, in base64."""
+        return self.get("secret", f"{self.name}-super")["data"]["password"]
+
+    def wait_for_log(self, number: int, text: str) -> None:
+        """Waits until a member's container has logged this text."""
+        wait_until(f"pod {number} logs {text!r}", lambda: text in self.kubectl("logs", f"{self.name}-{number}"))
 
     def control_container(self, number: int, *words: str) -> None:
         """Kills, pauses or resumes a member, without Kubernetes."""
-        [status] = self.get("pod", f"{NAME}-{number}")["status"]["containerStatuses"]
+        [status] = self.get("pod", f"{self.name}-{number}")["status"]["containerStatuses"]
         run("ctr", "--namespace=k8s.io", "tasks", *words, status["containerID"].removeprefix("containerd://"))
 
     @contextmanager
@@ -108,8 +145,8 @@ class Ensemble:
 
     def replace_volume(self, number: int) -> None:
         """Deletes a member's pod with its data."""
-        self.kubectl("delete", "persistentvolumeclaim", f"data-{NAME}-{number}", "--wait=false")
-        self.kubectl("delete", "pod", f"{NAME}-{number}")
+        self.kubectl("delete", "persistentvolumeclaim", f"data-{self.name}-{number}", "--wait=false")
+        self.kubectl("delete", "pod", f"{self.name}-{number}")
 
     def create_claim(self, name: str) -> None:
         """Creates a claim that does not belong to the release."""
@@ -149,9 +186,11 @@ class Ensemble:
     def check_members(self, count: int) -> None:
         """Checks that the pods are the members of one ensemble, and that each has every acknowledged write."""
         modes = self.modes()
-        check(sorted(modes) == ["follower"] * (count - 1) + ["leader"], f"one of {count} members leads: {modes}")
-        listed = self.exec(0, "cli", "config")
-        check(listed.count(":participant") == count, f"the list has {count} voters: {listed}")
+        if (count, modes) != (1, ["standalone"]):
+            check(sorted(modes) == ["follower"] * (count - 1) + ["leader"], f"one of {count} members leads: {modes}")
+        if modes != ["standalone"] and not runs_zookeeper(self.pods()[0]):
+            listed = self.exec(0, "cli", "config")
+            check(listed.count(":participant") == count, f"the list has {count} voters: {listed}")
 
         for pod in self.pods():
             session = Session(pod["status"]["podIP"], self.tls)

@@ -3,10 +3,14 @@
 import time
 from collections.abc import Callable
 
-from client import OK, PARENT, Session
+from backups import restore_from_claim, restore_from_s3
+from client import OK, Session
 from ensemble import NAME, Ensemble
+from gitops import argo_cd, helm_4
 from security import secure
 from shell import check, check_refused, wait_until
+from takeover import take_over_ensemble, take_over_single_server
+from upgrades import earlier_volumes, previous_chart, unsafe_upgrades
 
 # Longer than empty members would wait for an absent one, and than DNS remembers that a name did not exist.
 ISOLATION_SECONDS = 40
@@ -88,51 +92,6 @@ def scale_while_the_member_is_away(ensemble: Ensemble) -> None:
         ensemble.upgrade("replicaCount=3")
 
 
-def restore(ensemble: Ensemble) -> None:
-    """Backs up twice, loses all volumes, and follows the manual's steps for a restore."""
-    backups = ["backup.existingClaim=backup", "networkPolicy.enabled=true"]
-    restoring = ["replicaCount=1", "restore.existingClaim=backup"]
-    ensemble.create_claim("backup")
-    ensemble.install(*backups)
-    with ensemble.step("a first backup"):
-        ensemble.back_up()
-    ensemble.back_up()
-    Session(ensemble.service_address()).create([f"{PARENT}/after-the-backup"])
-
-    restore_copy(ensemble, backups + restoring)
-
-    ensemble.helm("uninstall", NAME, "--wait")
-    check_refused(lambda: ensemble.install(*backups, *restoring), "an earlier ensemble")
-    ensemble.kubectl("delete", "persistentvolumeclaim", f"data-{NAME}-0")
-    check_refused(lambda: ensemble.install("replicaCount=1"), "an earlier ensemble")
-    ensemble.kubectl("delete", "persistentvolumeclaims", f"--selector=app.kubernetes.io/name={NAME}")
-    ensemble.install(*backups, *restoring)
-    ensemble.check_members(1)
-    restored = Session(ensemble.service_address()).children(PARENT)
-    check("after-the-backup" not in restored, "the data comes from the backup")
-
-    with ensemble.step("restarting the restored member", 1):
-        ensemble.kubectl("delete", "pod", f"{NAME}-0")
-    with ensemble.step("growing the restored ensemble"):
-        ensemble.upgrade("restore.existingClaim=", "replicaCount=3")
-    with ensemble.step("removing the data of the member that started alone"):
-        ensemble.kubectl("exec", f"{NAME}-0", "--", "mv", "/data/version-2", "/data/aside")
-        ensemble.kubectl("delete", "pod", f"{NAME}-0")
-    with ensemble.step("continuing the backup"):
-        ensemble.back_up()
-
-
-def restore_copy(ensemble: Ensemble, values: list[str]) -> None:
-    """Restores under another name, and lets that copy back up to the same claim. The original's backup must not change."""
-    image = ensemble.releases.current
-    values = [*values, f"restore.from={NAME}", f"image.repository={image.repository}", f"image.tag={image.tag}"]
-    ensemble.helm("install", "copy", ensemble.chart, "--wait", *[f"--set={value}" for value in values])
-    ensemble.helm("upgrade", "copy", ensemble.chart, "--wait", "--reuse-values", "--set=restore.existingClaim=")
-    ensemble.kubectl("exec", f"copy-{NAME}-0", "--", "ringkeeper", "cli", "create", f"{PARENT}/after-the-backup")
-    ensemble.back_up(f"copy-{NAME}")
-    ensemble.helm("uninstall", "copy", "--wait")
-
-
 def memory(ensemble: Ensemble) -> None:
     """Fills the tree to its limit in the default container, and makes members load and send it."""
     ensemble.install()
@@ -161,8 +120,16 @@ def memory(ensemble: Ensemble) -> None:
 SCENARIOS: dict[str, Callable[[Ensemble], None]] = {
     "failures": failures,
     "upgrade": upgrade,
+    "previous-chart": previous_chart,
+    "unsafe-upgrades": unsafe_upgrades,
     "scaling": scaling,
+    "earlier-volumes": earlier_volumes,
+    "argo-cd": argo_cd,
+    "helm-4": helm_4,
+    "takeover": take_over_ensemble,
+    "takeover-single": take_over_single_server,
     "security": secure,
-    "restore": restore,
+    "restore": restore_from_claim,
+    "s3": restore_from_s3,
     "memory": memory,
 }

@@ -1,0 +1,3 @@
+image: ""
+replicaCount: 1
+dataLogDir: ""
