@@ -65,6 +65,9 @@ def restore_from_s3(ensemble: Ensemble) -> None:
             for _ in range(3):
                 run_job(ensemble, UPLOAD)
         check(complete_numbers(store, place) == [2, 3], "the storage keeps the two newest uploads")
+        # The chart then generates another certificate, as it does at each rendering without a cluster.
+        ensemble.kubectl("delete", "secret", f"{NAME}-admin-tls")
+        ensemble.upgrade()
         check_that_the_network_sees_no_secret(ensemble)
         write_late(ensemble)
         interrupt_upload(ensemble, store, place)
@@ -128,7 +131,9 @@ def restore_in_place(ensemble: Ensemble, *values: str) -> None:
     """Deletes the members with all their claims, and restores. The clients' Service must stay."""
     service = ensemble.get("service", NAME)["metadata"]["uid"]
     began = time.monotonic()
-    ensemble.kubectl("delete", "statefulset,pods,pvc", f"--selector=app.kubernetes.io/name={NAME}", "--grace-period=1")
+    # Pods that the StatefulSet's deletion removes would get their whole grace period, and wait to keep the quorum.
+    at_once = ["--cascade=orphan", "--grace-period=1"]
+    ensemble.kubectl("delete", "statefulset,pods,pvc", f"--selector={ensemble.selector}", *at_once)
     claims = ensemble.kubectl("get", "pvc", "--output=name")
     check(f"data-{NAME}-" not in claims, f"no member has a claim: {claims}")
     ensemble.upgrade(*values)

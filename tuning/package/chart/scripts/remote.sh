@@ -45,7 +45,7 @@ upload() {
     # The base stays, because a restore or another job may be reading it.
     folders=$(list --dirs-only)
     for old in $folders; do
-        [ "${old%%-*}" -ge "${number:-0}" ] || rclone delete --rmdirs "$remote/$old"
+        if [ "$old" != "$base" ] && [ "${old%%-*}" -le "${number:-0}" ]; then rclone delete --rmdirs "$remote/$old"; fi
     done
 }
 

@@ -7,11 +7,9 @@
 set -f
 
 readonly record=$ZOO_DATA_DIR/restored-at
-readonly advice="To replace its data, delete the StatefulSet and its claims, and repeat the helm command."
 
 [ "$(cat "$record" 2>/dev/null)" != "$RESTORE_FROM $RESTORE_AT" ] || exit 0
-[ ! -e "$record" ] || fail "this volume has another restored state. $advice"
-[ ! -d "$ZOO_DATA_DIR/version-2/ringkeeper" ] || fail "this volume has data, which a restore never replaces. $advice"
+[ ! -e "$record" ] || fail "this volume has another restored state. To replace it, delete the StatefulSet and its claims, and repeat the helm command."
 [ -d "/backup/$RESTORE_FROM" ] || fail "the claim has no backup of $RESTORE_FROM. Set restore.from to one of: $(ls -m --ignore=lost+found /backup)"
 
 [ -s "$ZOO_DATA_DIR/myid" ] || echo "$ZOO_MY_ID" >"$ZOO_DATA_DIR/myid"
