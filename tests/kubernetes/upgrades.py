@@ -8,7 +8,8 @@ from shell import check, check_refused, wait_until
 
 # Far longer than a pod takes to stop if nothing holds it.
 HOLD_SECONDS = 20
-# More than the limit in a container of 192 MiB.
+LITTLE_MEMORY = ["resources.requests.memory=192Mi", "resources.limits.memory=192Mi"]
+# More than the data limit with that memory.
 DATA_MIB = 80
 
 
@@ -45,6 +46,12 @@ def unsafe_upgrades(ensemble: Ensemble) -> None:
     ensemble.install()
     roll_out_while_a_member_is_down(ensemble)
     lower_the_memory(ensemble)
+    delete_pods_that_need_each_other(ensemble)
+
+    with ensemble.step("scaling to 1, and refusing too little memory there", 1):
+        ensemble.upgrade("replicaCount=1")
+        check_refused(lambda: ensemble.upgrade(*LITTLE_MEMORY), "Raise resources.limits.memory")
+        ensemble.upgrade("resources.requests.memory=512Mi", "resources.limits.memory=512Mi")
 
 
 def roll_out_while_a_member_is_down(ensemble: Ensemble) -> None:
@@ -75,13 +82,21 @@ def lower_the_memory(ensemble: Ensemble) -> None:
 
     pods = pod_ids(ensemble)
     with ensemble.step("an upgrade with too little memory, and its rollback"):
-        memory = ["resources.requests.memory=192Mi", "resources.limits.memory=192Mi"]
-        ensemble.upgrade(*memory, options=("--no-hooks",))
+        ensemble.upgrade(*LITTLE_MEMORY, options=("--no-hooks",))
         ensemble.wait_for_log(2, "Raise resources.limits.memory")
         time.sleep(HOLD_SECONDS)
         ensemble.exec(0, "cli", "create", "/while-stalled")
         ensemble.helm("rollback", NAME, "--wait")
     check(pod_ids(ensemble)[:2] == pods[:2], "the majority has not been replaced")
+
+
+def delete_pods_that_need_each_other(ensemble: Ensemble) -> None:
+    """Deletes the only two members that serve, one after the other. They must not hold each other."""
+    with ensemble.step("deleting the two members that serve"), ensemble.paused(0):
+        wait_until("the leader has dropped it", lambda: "synced_followers 1.0" in all_metrics(ensemble, [1, 2]))
+        ensemble.kubectl("delete", "pod", f"{NAME}-2", "--wait=false")
+        ensemble.wait_for_log(2, "its stop would cost the quorum")
+        ensemble.kubectl("delete", "pods", f"{NAME}-1", f"{NAME}-2")
 
 
 def earlier_volumes(ensemble: Ensemble) -> None:

@@ -47,6 +47,7 @@ spec:
         - name: zookeeper
           image: {{ .Values.image }}
           command: [bash, /scripts/setup.sh]
+          resources: { requests: { cpu: 100m } }
           securityContext:
             runAsUser: 1001
             runAsGroup: 1001

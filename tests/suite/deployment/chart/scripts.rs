@@ -39,6 +39,7 @@ impl Pod {
         pod.stub("ringkeeper", &format!("exec {} \"$@\"", binary().display()));
         pod.stub("wget", "exit 4");
         pod.stub("getent", "exit 2");
+        pod.stub("nc", "exit 1");
         pod
     }
 
@@ -125,7 +126,10 @@ fn a_member_does_not_start_in_another_namespace() {
 #[test]
 #[ignore = "needs other programs"]
 fn a_member_does_not_overlook_zookeepers_files() {
-    let pod = Pod::new(&["bitnami=takeover"]);
+    let pod = Pod::new(&["bitnami=takeover,replicaCount=1"]);
+    let migrating = [("RINGKEEPER_MIGRATE", "from-zookeeper"), ("ZOO_MY_ID", "1")];
+    assert_refused(&pod.start(&migrating), "no data to take over");
+
     pod.write("data/version-2/snapshot.0", "");
     assert_refused(&pod.start(&[]), "its log is missing");
 
@@ -164,10 +168,7 @@ fn a_member_does_not_start_with_a_lower_limit_than_the_data_needs() {
     );
     let start = |limit_mib: u32| pod.start(&[("ZOO_CFG_EXTRA", &format!("ringkeeper.dataMemoryMb={limit_mib}"))]);
 
-    assert_refused(
-        &start(89),
-        "the data takes 100 MiB, but this pod's limit would be 89 MiB",
-    );
+    assert_refused(&start(89), "the data takes 100 MiB, but the new limit would be 89 MiB");
     // Ephemeral znodes can exceed the limit, which must not keep a member from restarting.
     assert_started(start(90));
 }
@@ -188,14 +189,20 @@ fn a_member_delays_its_stop_only_while_the_quorum_needs_it() {
     );
     pod.stub("sleep", &format!("echo $1; [ $1 != 1 ] || echo 2 > {followers}"));
 
-    for (synchronized, pauses) in [("1", "1\n3\n"), ("2", "3\n")] {
+    let pauses_with = |synchronized: &str| {
         pod.write("followers", synchronized);
         // The script must signal no process of this host.
         let mut stop = pod.bash(&[]);
         stop.arg("-c").arg(r#"kill() { false; }; . "$0" 86400 3 90"#);
         stop.arg(pod.path("conf/scripts/stop.sh"));
-        assert_eq!(run(&mut stop, LIMIT).expect_success("stop.sh").stdout, pauses);
-    }
+        run(&mut stop, LIMIT).expect_success("stop.sh").stdout
+    };
+    assert_eq!(pauses_with("2"), "3\n");
+    assert_eq!(pauses_with("1"), "1\n3\n");
+
+    // Regression: after the StatefulSet was deleted, its last two members waited for ever.
+    pod.stub("nc", "[ $1 = -d ] && echo waiting");
+    assert_eq!(pauses_with("1"), "3\n");
 }
 
 #[test]

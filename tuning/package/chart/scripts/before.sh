@@ -1,10 +1,10 @@
 # shellcheck shell=bash disable=SC2154 # values.sh is generated
-# before.sh COUNT SECONDS HOSTS BITNAMI SCALES TLS_STAGE SASL_STAGE: refuses an upgrade to these values if it is unsafe, and removes
-# the members whose pods will go. HOSTS is a format for a pod's number.
+# before.sh COUNT SECONDS HOSTS BITNAMI SCALES TLS_STAGE SASL_STAGE MEMORY: refuses an upgrade to these values if it is unsafe, and
+# removes the members whose pods will go. HOSTS is a format for a pod's number, and MEMORY is LIMIT/DATA_LIMIT.
 #
 # The hook contains this script. /scripts is what the running release has installed: ours, Bitnami's, or nothing.
 set -euo pipefail
-count=$1 seconds=$2 hosts=$3 new_bitnami=$4 new_scales=$5
+count=$1 seconds=$2 hosts=$3 new_bitnami=$4 new_scales=$5 new_tls_stage=$6 new_sasl_stage=$7 new_memory=$8
 
 fail() {
     printf 'error: %s\n' "$*" >&2
@@ -39,15 +39,20 @@ if [ ! -e /scripts/values.sh ]; then
 fi
 
 # An earlier chart lacks these variables.
-bitnami='' scales=$new_scales tls_stage=$6 sasl_stage=$7
+bitnami='' scales=$new_scales tls_stage=$new_tls_stage sasl_stage=$new_sasl_stage memory=$new_memory
 # shellcheck source=/dev/null
 . /scripts/values.sh
 
 [ "${bitnami:+set}" = "${new_bitnami:+set}" ] || fail "the value bitnami selects the pods' names and folders. Keep it at \"$bitnami\"."
 [[ $scales = false || $new_scales = true ]] || fail "the member list cannot become fixed again. Keep scaling.enabled=true and bitnami=\"$bitnami\"."
 [[ $scales = "$new_scales" || -n $bitnami ]] || fail "scaling.enabled cannot change after the installation. Set it to $scales."
-check_stage tls "$tls_stage" "$6"
-check_stage sasl "$sasl_stage" "$7"
+check_stage tls "$tls_stage" "$new_tls_stage"
+check_stage sasl "$sasl_stage" "$new_sasl_stage"
+if [[ $count = 1 && $memory != "$new_memory" ]]; then
+    # Without purging, the size of this pod's folder does not lower the limit.
+    ZOO_MY_ID=0 ZOO_DATA_DIR=/conf ZOO_SERVERS='' ZOO_CFG_EXTRA="autopurge.purgeInterval=0 ringkeeper.dataMemoryMb=${new_memory#*/}" \
+        bash -c 'source /scripts/prelude.sh; source /scripts/checks.sh; check_data_limit'
+fi
 
 # An upgrade that does not scale must also work while the ensemble is down, because it may be the repair.
 [ "$count" != "$replica_count" ] || exit 0

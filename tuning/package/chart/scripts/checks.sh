@@ -13,7 +13,11 @@ check_volumes() {
         fail "this volume belongs to member $(<"$ZOO_DATA_DIR/myid"), but the pod is member $ZOO_MY_ID. The chart supports only minServerId=1."
     if has_file "$ZOO_DATA_DIR" 'snapshot.*' && ! has_file "$ZOO_DATA_LOG_DIR" 'log.*'; then
         fail "this volume has ZooKeeper's snapshot, but its log is missing. If ZooKeeper had a dataLogDir, set persistence.log.enabled=true." \
-            "If it never had a client, delete this pod and its claim."
+            "If it never had a client, install anew with bitnami=done and new claims."
+    fi
+    # One of several members fetches the data instead.
+    if [[ -n ${RINGKEEPER_MIGRATE:-} && $replica_count = 1 ]] && ! has_file "$ZOO_DATA_DIR" 'snapshot.*'; then
+        fail "the claim data-$POD_NAME has no data to take over. Set fullnameOverride as in Bitnami's release. For a new installation, set bitnami=done."
     fi
 }
 
@@ -45,7 +49,7 @@ check_data_limit() {
         ((used <= own_mib << 20)) || break
     done
     ((used <= own_mib << 20)) ||
-        fail "the data takes $((used >> 20)) MiB, but this pod's limit would be $own_mib MiB. Raise resources.limits.memory or" \
+        fail "the data takes $((used >> 20)) MiB, but the new limit would be $own_mib MiB. Raise resources.limits.memory or" \
             "ringkeeper.dataMemoryMb again, or delete data."
 }
 

@@ -17,10 +17,7 @@ readonly dns_cache_seconds=30
 # save FILE TEXT: replaces a file durably. An unchanged one is not written again, because the volume may be full.
 save() {
     [ "$(cat "$1" 2>/dev/null)" != "$2" ] || return 0
-    echo "$2" >"$1.new"
-    sync "$1.new"
-    mv "$1.new" "$1"
-    sync "${1%/*}"
+    echo "$2" >"$1.new" && sync "$1.new" && mv "$1.new" "$1" && sync "${1%/*}"
 }
 
 add_super_user() {
@@ -73,7 +70,8 @@ mkdir -p "$ZOO_DATA_DIR"
 
 [ ! -d /super ] || add_super_user
 if [ -n "${ZOO_SERVERS:-}" ]; then
-    save "$ZOO_DATA_DIR/fixed-member-list" "$(fixed_list)"
+    # A member must also start on a full volume.
+    save "$ZOO_DATA_DIR/fixed-member-list" "$(fixed_list)" || true
 else
     choose_member_list
 fi

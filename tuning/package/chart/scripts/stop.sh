@@ -9,6 +9,21 @@ ZOO_MY_ID=$((${POD_NAME##*-} + 1))
 . /conf/scripts/prelude.sh
 use_credentials
 
+# A member that waits reports that on this port.
+readonly waiting_port=2889
+
+report_waiting() {
+    while echo waiting | nc -N -l "$POD_NAME" $waiting_port; do :; done
+}
+
+is_another_waiting() {
+    local id
+    for id in $(seq "$voters"); do
+        ((id != ZOO_MY_ID)) && [ "$(nc -d -w 1 "$(host_of "$id")" $waiting_port 2>/dev/null)" = waiting ] && return 0
+    done
+    return 1
+}
+
 # Prints how many of the other voters serve, going by their names. DNS can have an old address for half a minute.
 count_serving() {
     local others
@@ -24,29 +39,24 @@ count_synchronized() {
 
 # Succeeds while the ensemble serves, and would not without this member.
 is_needed() {
-    local voters wanted
+    local voters
     admin_get "$ZOO_MY_ID" /ready >/dev/null || return 1
     voters=$(metric "$ZOO_MY_ID" quorum_size)
     ((voters >= 3 && ZOO_MY_ID <= voters)) || return 1
 
-    # The pod will not return if the release has been uninstalled, or leaves it out.
-    getent hosts "$domain" >/dev/null || return 1
-    wanted=$(sed -n 's/^replica_count=//p' /scripts/values.sh 2>/dev/null)
-    ((ZOO_MY_ID <= ${wanted:-voters})) || return 1
-
     # ZooKeeper depends on DNS, so its return waits for that.
     [[ $bitnami != return && $(count_synchronized) -gt $((voters / 2)) ]] && return 1
-    (($(count_serving) <= voters / 2))
+    (($(count_serving) <= voters / 2)) || return 1
+
+    # A rollout stops one pod at a time, and keeps the Service. Otherwise the ensemble is being removed.
+    getent hosts "$domain" >/dev/null && ! is_another_waiting
 }
 
-logged_at=-60
-while ((SECONDS < $1)) && is_needed; do
-    if ((SECONDS >= logged_at + 60)); then
-        echo "this member keeps running, because too few of the others serve, and its stop would cost the quorum" >/proc/1/fd/2
-        logged_at=$SECONDS
-    fi
-    sleep 1
-done
+if is_needed; then
+    echo "this member keeps running, because too few of the others serve, and its stop would cost the quorum" >/proc/1/fd/2
+    report_waiting </dev/null >/dev/null 2>&1 &
+    while ((SECONDS < $1)) && sleep 1 && is_needed; do :; done
+fi
 sleep "$2"
 
 # The grace period includes WAIT, so Kubernetes would not end a shutdown that hangs. A second SIGTERM does.

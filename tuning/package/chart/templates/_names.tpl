@@ -47,7 +47,7 @@ app.kubernetes.io/name: {{ include "ringkeeper.fullname" . }}-jobs
 {{- define "ringkeeper.labels" -}}
 {{ include "ringkeeper.selector" . }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
-{{- with omit .Values.commonLabels "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+{{- with omit (default dict .Values.commonLabels) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
 {{ toYaml . }}
 {{- end }}
 {{- end -}}

@@ -56,6 +56,11 @@ standaloneEnabled: false
 ringkeeper.bootstrapNeedsAll: true
 {{- end }}
 
+{{- if include "ringkeeper.migration" . }}
+# If all pods are empty, they have missed Bitnami's volumes.
+db.autocreate: false
+{{- end }}
+
 {{- if $client.existingSecret }}
 secureClientPort: 2281
 ssl.keyStore.location: /conf/client.pem
@@ -95,6 +100,8 @@ bitnami: {{ default "" .Values.bitnami | quote }}
 scales: {{ not (empty (include "ringkeeper.scales" .)) }}
 tls_stage: {{ include "ringkeeper.memberTlsStage" . }}
 sasl_stage: {{ .Values.sasl.members.stage }}
+{{- $dataLimit := dig "config" "ringkeeper.dataMemoryMb" "auto" .Values.AsMap }}
+memory: {{ printf "%s/%s" (toJson ((.Values.resources).limits).memory) (toJson $dataLimit) | replace "\"" "" | quote }}
 {{- end -}}
 
 {{/* The certificate with which the admin port also accepts HTTPS: members, client, admin, or none. */}}

@@ -8,8 +8,14 @@
 {{- $state := include "ringkeeper.state" . | fromYaml -}}
 {{- $hosts := printf "%s-%%d.%s" (include "ringkeeper.fullname" .) (include "ringkeeper.domain" .) -}}
 {{- $arguments := list "-c" (.Files.Get "scripts/before.sh") "before.sh" $count $seconds $hosts -}}
-{{- $arguments = concat $arguments (list $state.bitnami (toString $state.scales) $state.tls_stage $state.sasl_stage) -}}
+{{- $arguments = concat $arguments (list $state.bitnami (toString $state.scales) $state.tls_stage $state.sasl_stage $state.memory) -}}
 {{- $pod := include "ringkeeper.jobPod" (dict "root" . "arguments" $arguments) | fromYaml -}}
+{{- /* A single member cannot compare its data limit with the others'. The hook computes it, so it needs the same memory. */ -}}
+{{- if eq $count "1" -}}
+{{- $container := first $pod.spec.containers -}}
+{{- $limits := merge (pick (default dict (.Values.resources).limits) "memory") (omit (dig "resources" "limits" dict $container) "memory") -}}
+{{- $_ := set $container "resources" (dict "requests" (dig "resources" "requests" dict $container) "limits" $limits) -}}
+{{- end -}}
 {{- /* Argo CD also runs this hook at the first sync, before any of these exist. */ -}}
 {{- range $pod.spec.volumes -}}
 {{- with or .configMap .secret }}{{ $_ := set . "optional" true }}{{ end -}}

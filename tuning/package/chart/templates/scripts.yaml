@@ -16,6 +16,6 @@ data:
     auth_scheme={{ ternary "sasl" "digest" .Values.sasl.required }}
     is_restoring={{ not (empty (include "ringkeeper.isRestoring" .)) }}
     {{- range $variable, $value := include "ringkeeper.state" . | fromYaml }}
-    {{ $variable }}={{ $value }}
+    {{ $variable }}={{ toString $value | squote }}
     {{- end }}
   {{- (.Files.Glob "scripts/*").AsConfig | nindent 2 }}
