@@ -18,6 +18,10 @@ from shell import Failure, check, check_refused, wait_until
 NEVER = "backup.schedule=0 0 31 2 *"
 UPLOAD = f"{NAME}-upload"
 LATE_WRITE = "after-the-backup"
+# How `ringkeeper backup` reports a gap.
+GAP = "a new timeline begins"
+# What `ringkeeper verify` advises for a damaged file.
+DAMAGE = "Replace it from another copy"
 
 
 def restore_from_claim(ensemble: Ensemble) -> None:
@@ -45,11 +49,11 @@ def restore_from_claim(ensemble: Ensemble) -> None:
         ensemble.kubectl("exec", f"{NAME}-0", "--", "mv", "/data/version-2", "/data/aside")
         ensemble.kubectl("delete", "pod", f"{NAME}-0")
     with ensemble.step("continuing the backup"):
-        check_refused(lambda: run_job(ensemble, f"{NAME}-backup"), "gap")
+        check_refused(lambda: run_job(ensemble, f"{NAME}-backup"), GAP)
         ensemble.back_up()
 
     damage(min(claim_directory(ensemble, "backup").glob(f"{NAME}/*/version-2/snapshot.*")))
-    check_refused(lambda: run_job(ensemble, f"{NAME}-backup"), "damaged")
+    check_refused(lambda: run_job(ensemble, f"{NAME}-backup"), DAMAGE)
 
 
 def restore_from_s3(ensemble: Ensemble) -> None:
@@ -76,10 +80,10 @@ def restore_from_s3(ensemble: Ensemble) -> None:
         with ensemble.step("growing the restored ensemble"):
             ensemble.upgrade("restore.fromRemote=false", "replicaCount=3")
         with ensemble.step("continuing the backup"):
-            check_refused(lambda: run_job(ensemble, UPLOAD), "gap")
+            check_refused(lambda: run_job(ensemble, UPLOAD), GAP)
             check(complete_numbers(store, place) == [4, 5], "a backup with a gap is uploaded")
             run_job(ensemble, UPLOAD)
-        check(len(store.rclone("lsf", place).split()) == 2, "the interrupted upload was removed")
+        check(len(folders(store, place)) == 2, f"the interrupted upload was removed: {folders(store, place)}")
         check_that_damage_is_not_uploaded(ensemble, store, place)
 
 
@@ -179,6 +183,11 @@ def check_that_the_network_sees_no_secret(ensemble: Ensemble) -> None:
     check(password not in packets, "the password is not sent in plain text")
 
 
+def folders(store: s3.Store, place: str) -> set[str]:
+    """Returns the uploads that have a file. Unlike S3, SeaweedFS lists an emptied folder for a while."""
+    return {file.split("/")[0] for file in store.rclone("lsf", "--recursive", "--files-only", place).split()}
+
+
 def complete_numbers(store: s3.Store, place: str) -> list[int]:
     """Returns the numbers of the uploads that have a manifest."""
     manifests = store.rclone("lsf", "--recursive", "--files-only", "--include=manifest", place).split()
@@ -211,14 +220,14 @@ def interrupt_upload(ensemble: Ensemble, store: s3.Store, place: str) -> None:
 
 def check_that_damage_is_not_uploaded(ensemble: Ensemble, store: s3.Store, place: str) -> None:
     """Damages the oldest snapshot of the newest upload, which only verifying reads. Then follows the manual's way out."""
-    newest = f"{place}/{max(store.rclone('lsf', place).split())}"
+    newest = f"{place}/{max(folders(store, place))}/"
     snapshot = newest + min(store.rclone("lsf", "--recursive", "--files-only", "--include=snapshot.*", newest).split())
     file = Path(f"snapshot-{ensemble.namespace}").resolve()
     store.rclone("copyto", snapshot, file)
     damage(file)
     store.rclone("copyto", file, snapshot)
 
-    check_refused(lambda: run_job(ensemble, UPLOAD), "damaged")
+    check_refused(lambda: run_job(ensemble, UPLOAD), DAMAGE)
     check(complete_numbers(store, place) == [5, 6], "the intact upload stays")
     store.rclone("purge", newest)
     run_job(ensemble, UPLOAD)
