@@ -205,5 +205,7 @@ class Ensemble:
             for pod in self.kubectl("get", "pods", "--output=name").split():
                 with suppress(Failure):
                     file.write(self.kubectl("logs", "--prefix", pod))
-        self.kubectl("delete", "cronjobs,statefulsets", "--all")
+        self.kubectl("delete", "cronjobs", "--all")
+        # Only a pod's first deletion decides how long its preStop hook may run.
+        self.kubectl("delete", "statefulsets", "--all", "--cascade=orphan")
         self.kubectl("delete", "pods", "--all", "--grace-period=1")

@@ -68,6 +68,8 @@ def roll_out_while_a_member_is_down(ensemble: Ensemble) -> None:
             time.sleep(HOLD_SECONDS)
             check(pod_ids(ensemble) == pods, "no pod has been replaced")
             ensemble.exec(2, "cli", "create", "/while-waiting")
+            states = ensemble.kubectl("exec", f"{NAME}-2", "--", "sh", "-c", "cat /proc/[0-9]*/stat || true")
+            check(") Z 1 " not in states, f"the wait leaves no zombies to the server: {states}")
         ensemble.wait_for_rollout()
     check(not set(pod_ids(ensemble)) & set(pods), "the rollout has continued by itself")
 

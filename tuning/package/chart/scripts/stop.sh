@@ -34,7 +34,11 @@ count_serving() {
 # Prints the same number as the leader knows it, which needs only the leader's name.
 count_synchronized() {
     local id
-    for id in $(seq "$voters"); do metric "$id" synced_followers & done | sort -n | tail -n 1
+    {
+        for id in $(seq "$voters"); do metric "$id" synced_followers & done
+        # The server does not reap orphans.
+        wait
+    } | sort -n | tail -n 1
 }
 
 # Succeeds while the ensemble serves, and would not without this member.
