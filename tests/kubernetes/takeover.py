@@ -18,7 +18,11 @@ def take_over_ensemble(ensemble: Ensemble) -> None:
     check_refused(lambda: upgrade(ensemble), "Set bitnami=takeover")
     check_refused(lambda: upgrade(ensemble, "bitnami=takeover", "replicaCount=1"), "has more than 1 pods")
 
-    take_over(ensemble, 3)
+    with ensemble.step("the takeover in place, as under GitOps"):
+        upgrade(ensemble, "bitnami=takeover", options=())
+        restart_zookeeper(ensemble)
+        ensemble.wait_for_rollout()
+    check(not any(runs_zookeeper(pod) for pod in ensemble.pods()), "every pod has been replaced")
     check_refused(lambda: upgrade(ensemble), 'Keep it at "takeover"')
     go_back(ensemble, 3)
     take_over(ensemble, 3)
@@ -80,6 +84,14 @@ def take_over(ensemble: Ensemble, count: int, *values: str) -> None:
     )
 
 
+def restart_zookeeper(ensemble: Ensemble) -> None:
+    """Kills the last ZooKeeper while the first pod is being replaced. It must start from the ConfigMap that is ours by now."""
+    ensemble.wait_for_log(2, "until ZooKeeper can find")
+    ensemble.control_container(0, "kill", "--signal=KILL")
+    wait_until("it has restarted", lambda: ensemble.containers()[0]["restartCount"] > 0)
+    wait_until("it serves", lambda: "Mode: " in ask(ensemble.pods()[0]["status"]["podIP"], "srvr"))
+
+
 def go_back(ensemble: Ensemble, count: int, *values: str) -> None:
     """Runs the manual's three commands."""
     with ensemble.step("preparing the way back", count):
@@ -99,7 +111,7 @@ def remove_stateful_set(ensemble: Ensemble) -> None:
 
 def upgrade(ensemble: Ensemble, *values: str, options: tuple[str, ...] = ("--wait",)) -> None:
     """Upgrades to a parent chart that has our chart, with only these values."""
-    values = (*base_values(ensemble.releases.current), *values)
+    values = (*base_values(ensemble.releases.current), "persistence.size=8Gi", *values)
     parent = create_parent(ensemble, ensemble.chart, "ringkeeper")
     ensemble.helm("upgrade", NAME, parent, *options, *as_options(*[f"zookeeper.{value}" for value in values]))
 

@@ -57,8 +57,8 @@ kind: StatefulSet
 metadata:
   name: ringkeeper
   labels:
+    app.kubernetes.io/instance: ringkeeper
     app.kubernetes.io/name: ringkeeper
-    app.kubernetes.io/instance: "ringkeeper"
 spec:
   serviceName: ringkeeper-members
   # The member list must have exactly these pods, so do not use `kubectl scale`.
@@ -99,6 +99,7 @@ spec:
         runAsUser: 1000
         seccompProfile:
           type: RuntimeDefault
+      serviceAccountName: "default"
       # Includes preStop. A graceful shutdown completes in-flight requests and transfers leadership.
       terminationGracePeriodSeconds: 93
       containers:

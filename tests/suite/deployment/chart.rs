@@ -216,7 +216,10 @@ fn a_takeover_has_the_names_of_bitnamis_chart() {
     });
     assert_eq!(spec["selector"]["matchLabels"], labels);
     assert_eq!(spec["template"]["metadata"]["labels"], labels);
+    assert_eq!(find(&all, "StatefulSet")["metadata"]["labels"], labels);
     assert_eq!(find(&all, "Service")["spec"]["selector"], labels);
+    assert_eq!(spec["template"]["spec"]["serviceAccountName"], "default");
+    assert!(find(&all, "ConfigMap")["data"]["setup.sh"].is_string());
     assert_eq!(spec["serviceName"], "ringkeeper-zookeeper-headless");
     assert_eq!(spec["volumeClaimTemplates"][1]["metadata"]["name"], "data-log");
     assert_eq!(variable(&all, "ZOO_DATA_DIR"), "/data/data");

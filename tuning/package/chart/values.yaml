@@ -3,7 +3,7 @@
 image:
   registry: ""
   repository: ringkeeper
-  # The default is the chart's version.
+  # The default is the chart's version. Put a tag such as 0123456 or 1.0 in quotes, or YAML changes it.
   tag: ""
   digest: ""
   pullPolicy: IfNotPresent
@@ -26,7 +26,7 @@ replicaCount: 3
 
 scaling:
   # Lets `helm upgrade` change replicaCount, with hooks that add and remove members. Without it, the member list is fixed, and the
-  # chart needs neither hooks nor a super user. It cannot be changed after the installation.
+  # chart needs no super user, and works without its hooks. It cannot be changed after the installation.
   enabled: true
   # How long a hook waits for the members. Keep it below helm's --timeout, so that helm prints the hook's reason.
   timeoutSeconds: 240
@@ -34,8 +34,9 @@ scaling:
 # A member does not start on a volume or with a limit that would harm the ensemble, and does not stop while the quorum needs it.
 memberChecks:
   enabled: true
-  # After this time, a terminating member stops even if that costs the quorum.
-  quorumWaitSeconds: 86400
+  # After this time, a terminating member stops even if that costs the quorum. `auto` is a day, or 300 with sidecars or
+  # initContainers. A container that ignores SIGTERM, also an injected one, delays every stop of its pod by this time.
+  quorumWaitSeconds: auto
 
 # Settings of zoo.cfg, such as `maxClientCnxns: 200`. A change restarts the members one at a time.
 # The chart itself sets the directories, the ports, the member list, reconfigEnabled and standaloneEnabled.
@@ -202,7 +203,7 @@ podAnnotations: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-# Containers for the members' pods.
+# Containers for the members' pods. They must exit on SIGTERM; see memberChecks.quorumWaitSeconds.
 initContainers: []
 sidecars: []
 # Further resources. An entry that is a string is a template.

@@ -181,13 +181,11 @@ fn a_member_delays_its_stop_only_while_the_quorum_needs_it() {
     assert_started(pod.start(&[]));
     pod.stub("getent", "exit 0");
     pod.stub("ringkeeper", r#"echo '{"mode":"leader"}'; echo '{"mode":null}'"#);
-    // The first pause brings the other member back.
+    // Two of the followers do not vote. The first pause brings the other voter back.
     let followers = pod.path("followers").display().to_string();
-    pod.stub(
-        "wget",
-        &format!("echo quorum_size 3.0; echo synced_followers $(cat {followers})"),
-    );
-    pod.stub("sleep", &format!("echo $1; [ $1 != 1 ] || echo 2 > {followers}"));
+    let metrics = format!("quorum_size 3.0\nsynced_followers $(cat {followers})\nsynced_non_voting_followers 2.0");
+    pod.stub("wget", &format!("echo \"{metrics}\""));
+    pod.stub("sleep", &format!("echo $1; [ $1 != 1 ] || echo 4 > {followers}"));
 
     let pauses_with = |synchronized: &str| {
         pod.write("followers", synchronized);
@@ -197,12 +195,12 @@ fn a_member_delays_its_stop_only_while_the_quorum_needs_it() {
         stop.arg(pod.path("conf/scripts/stop.sh"));
         run(&mut stop, LIMIT).expect_success("stop.sh").stdout
     };
-    assert_eq!(pauses_with("2"), "3\n");
-    assert_eq!(pauses_with("1"), "1\n3\n");
+    assert_eq!(pauses_with("4"), "3\n");
+    assert_eq!(pauses_with("3"), "1\n3\n");
 
     // Regression: after the StatefulSet was deleted, its last two members waited for ever.
     pod.stub("nc", "[ $1 = -d ] && echo waiting");
-    assert_eq!(pauses_with("1"), "3\n");
+    assert_eq!(pauses_with("3"), "3\n");
 }
 
 #[test]
@@ -232,6 +230,10 @@ fn the_hook_refuses_steps_that_the_running_release_cannot_take() {
     let accepted = pod.before_upgrade(&[certificate, "tls.members.stage=accepted"]);
     accepted.expect_success("the next stage");
 
+    let fixed = Pod::new(&["scaling.enabled=false"]);
+    let smaller = fixed.before_upgrade(&["scaling.enabled=false,replicaCount=1"]);
+    assert_refused(&smaller, "Keep replicaCount=3");
+
     fs::remove_file(pod.path("scripts/values.sh")).unwrap();
     pod.before_upgrade(&[certificate]).expect_success("a first sync");
 
@@ -247,4 +249,8 @@ fn the_hook_refuses_steps_that_the_running_release_cannot_take() {
         "no running pod 4",
     );
     pod.before_upgrade(&["bitnami=takeover"]).expect_success("a takeover");
+
+    pod.stub("nc", "case $3 in *-zookeeper-[12].*) echo Mode: follower ;; esac");
+    let without_one = pod.before_upgrade(&["bitnami=takeover,scaling.timeoutSeconds=1"]);
+    assert_refused(&without_one, "pod 0 does not serve");
 }

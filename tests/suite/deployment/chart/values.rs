@@ -80,6 +80,8 @@ fn additions_reach_the_pods_and_the_claims() {
     let pod = &member_pod(&all)["spec"];
     assert_eq!(pod["initContainers"][0]["name"], "prepare");
     assert_eq!(pod["containers"][1]["name"], "agent");
+    // Regression: a sidecar that ignored SIGTERM kept its pod for a day.
+    assert_eq!(pod["terminationGracePeriodSeconds"], 393);
 
     let probe = &pod["containers"][0]["readinessProbe"];
     assert_eq!(probe["periodSeconds"], 7);

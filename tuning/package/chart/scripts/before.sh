@@ -14,6 +14,21 @@ fail() {
 # shellcheck disable=SC2059 # it is a format
 has_pod() { getent hosts "$(printf "$hosts" "$1")" >/dev/null; }
 
+# await_members COUNT: waits while some pods serve and others do not. It is for pods that cannot delay their own stop.
+# shellcheck disable=SC2059 # it is a format
+await_members() {
+    local number down
+    while true; do
+        down=()
+        for number in $(seq 0 $(($1 - 1))); do
+            [[ $(echo srvr | nc -w 2 "$(printf "$hosts" "$number")" 2181) = *'Mode: '* ]] || down+=("$number")
+        done
+        ((${#down[@]} > 0 && ${#down[@]} < $1)) || return 0
+        ((SECONDS < seconds)) || fail "pod ${down[0]} does not serve, so replacing the others could cost the quorum. Start it first."
+        sleep 1
+    done
+}
+
 # With another count, a minority of ZooKeeper's members could become the whole ensemble, and lack the last writes.
 check_takeover() {
     [ -n "$new_bitnami" ] || fail "this release runs Bitnami's chart. Set bitnami=takeover, so that the pods keep its data."
@@ -21,6 +36,7 @@ check_takeover() {
     ! has_pod "$count" || fail "Bitnami's release has more than $count pods. Set replicaCount to their number."
     has_pod $((count - 1)) ||
         fail "Bitnami's release has no running pod $((count - 1)). Set replicaCount and clusterDomain as in that release, and start all its pods."
+    await_members "$count"
 }
 
 # check_stage KIND OLD NEW: members can connect to each other only if their stages are at most one apart.
@@ -42,6 +58,7 @@ fi
 bitnami='' scales=$new_scales tls_stage=$new_tls_stage sasl_stage=$new_sasl_stage memory=$new_memory
 # shellcheck source=/dev/null
 . /scripts/values.sh
+[ -e /scripts/stop.sh ] || await_members "$replica_count"
 
 [ "${bitnami:+set}" = "${new_bitnami:+set}" ] || fail "the value bitnami selects the pods' names and folders. Keep it at \"$bitnami\"."
 [[ $scales = false || $new_scales = true ]] || fail "the member list cannot become fixed again. Keep scaling.enabled=true and bitnami=\"$bitnami\"."

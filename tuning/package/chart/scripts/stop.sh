@@ -31,11 +31,12 @@ count_serving() {
     ringkeeper status --json --server "$others" 2>/dev/null | grep -cE '"mode":"(leader|follower)"' || true
 }
 
-# Prints the same number as the leader knows it, which needs only the leader's name.
+# Prints the same number as the leader knows it, which needs only the leader's name. New pods follow before they vote.
+# shellcheck disable=SC2016 # awk expands them
 count_synchronized() {
-    local id
+    local id difference='$1 == "synced_followers" { n += $2 } $1 == "synced_non_voting_followers" { n -= $2 } END { print n + 0 }'
     {
-        for id in $(seq "$voters"); do metric "$id" synced_followers & done
+        for id in $(seq "$voters"); do admin_get "$id" /metrics | awk "$difference" & done
         # The server does not reap orphans.
         wait
     } | sort -n | tail -n 1

@@ -18,7 +18,9 @@ imagePullSecrets:
   - name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
   {{- end }}
 {{- end }}
-{{- range $field := list "serviceAccountName" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- /* If an upgrade only removed this field, Kubernetes would fill it again with the previous account. */}}
+serviceAccountName: {{ default "default" .Values.serviceAccountName | quote }}
+{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" }}
 {{- with get $.Values $field }}
 {{ dict $field . | toYaml }}
 {{- end }}

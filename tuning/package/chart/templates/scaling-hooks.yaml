@@ -4,7 +4,7 @@
 {{- $hooks := dict -}}
 
 {{- /* A restore starts without an ensemble. */ -}}
-{{- if and (or .Values.scaling.enabled .Values.bitnami) (not (include "ringkeeper.isRestoring" .)) -}}
+{{- if and (or .Values.scaling.enabled .Values.bitnami (include "ringkeeper.hasMemberChecks" .)) (not (include "ringkeeper.isRestoring" .)) -}}
 {{- $state := include "ringkeeper.state" . | fromYaml -}}
 {{- $hosts := printf "%s-%%d.%s" (include "ringkeeper.fullname" .) (include "ringkeeper.domain" .) -}}
 {{- $arguments := list "-c" (.Files.Get "scripts/before.sh") "before.sh" $count $seconds $hosts -}}

@@ -18,4 +18,10 @@ data:
     {{- range $variable, $value := include "ringkeeper.state" . | fromYaml }}
     {{ $variable }}={{ toString $value | squote }}
     {{- end }}
+  {{- if include "ringkeeper.migration" . }}
+  # Bitnami's ConfigMap has the same name. Its remaining pods start ZooKeeper through this key whenever their container restarts.
+  setup.sh: |
+    #!/bin/bash
+    ZOO_SERVER_ID=$((${HOSTNAME##*-} + 1)) exec /entrypoint.sh /run.sh
+  {{- end }}
   {{- (.Files.Glob "scripts/*").AsConfig | nindent 2 }}

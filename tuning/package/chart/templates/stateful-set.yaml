@@ -1,5 +1,6 @@
 {{- $name := include "ringkeeper.fullname" . -}}
 {{- $selector := include "ringkeeper.podSelector" . -}}
+{{- $labels := include "ringkeeper.labels" . | fromYaml -}}
 {{- $hasScript := include "ringkeeper.hasStartScript" . -}}
 {{- $client := .Values.tls.client -}}
 {{- $persistence := .Values.persistence -}}
@@ -8,13 +9,19 @@
 {{- $logVolume := ternary "log" "data-log" (empty .Values.bitnami) -}}
 {{- $stopSeconds := add .Values.preStopSeconds .Values.shutdownSeconds -}}
 {{- $hasChecks := include "ringkeeper.hasMemberChecks" . -}}
-{{- $waitSeconds := ternary 0 (dig "memberChecks" "quorumWaitSeconds" 86400 .Values.AsMap | int) (empty $hasChecks) -}}
+{{- $wait := dig "memberChecks" "quorumWaitSeconds" "auto" .Values.AsMap -}}
+{{- if eq (toString $wait) "auto" -}}
+{{- /* The wait is part of the grace period, all of which passes if another container ignores SIGTERM. */ -}}
+{{- $hasOthers := or .Values.sidecars .Values.initContainers (include "ringkeeper.isRestoring" .) -}}
+{{- $wait = ternary 86400 300 (empty $hasOthers) -}}
+{{- end -}}
+{{- $waitSeconds := ternary 0 (int $wait) (empty $hasChecks) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   namespace: {{ quote .Release.Namespace }}
-  labels: {{- include "ringkeeper.labels" . | nindent 4 }}
+  labels: {{- merge (printf "{ %s }" $selector | fromYaml) $labels | toYaml | nindent 4 }}
 spec:
   serviceName: {{ include "ringkeeper.membersService" . }}
   # The member list must have exactly these pods, so do not use `kubectl scale`.
@@ -32,7 +39,6 @@ spec:
     matchLabels: { {{ $selector }} }
   template:
     metadata:
-      {{- $labels := include "ringkeeper.labels" . | fromYaml }}
       labels: {{- merge (printf "{ %s }" $selector | fromYaml) (default dict .Values.podLabels) $labels | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
