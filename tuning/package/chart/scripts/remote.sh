@@ -34,11 +34,13 @@ download() {
     echo "downloaded $remote/$base"
 }
 
-# Uploads the directory as the successor of `base`. The storage copies the files that have not changed.
+# Uploads the directory as the successor of `base`. A storage that can copy files by itself does so with the unchanged ones.
 upload() {
+    unchanged=
+    if [ -n "$base" ] && rclone backend features "$remote" | grep -q '"Copy": true'; then unchanged=$remote/$base; fi
     number=${base%%-*}
     folder=$((${number:-0} + 1))-$(date -u +%Y%m%dT%H%M%SZ)-$(cut -c 1-8 /proc/sys/kernel/random/uuid)
-    rclone copy --exclude /manifest --exclude /lock ${base:+"--copy-dest=$remote/$base"} "$directory" "$remote/$folder"
+    rclone copy --exclude /manifest --exclude /lock ${unchanged:+"--copy-dest=$unchanged"} "$directory" "$remote/$folder"
     rclone copyto "$directory/manifest" "$remote/$folder/manifest"
     echo "uploaded $remote/$folder"
 
