@@ -18,7 +18,7 @@ def take_over_ensemble(ensemble: Ensemble) -> None:
     check_refused(lambda: upgrade(ensemble), "Set bitnami=takeover")
     check_refused(lambda: upgrade(ensemble, "bitnami=takeover", "replicaCount=1"), "has more than 1 pods")
 
-    with ensemble.step("the takeover in place, as under GitOps"):
+    with ensemble.step("the takeover in place, with a second member killed"):
         upgrade(ensemble, "bitnami=takeover", options=())
         restart_zookeeper(ensemble)
         ensemble.wait_for_rollout()
