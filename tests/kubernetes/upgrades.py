@@ -93,12 +93,15 @@ def lower_the_memory(ensemble: Ensemble) -> None:
 
 
 def delete_pods_that_need_each_other(ensemble: Ensemble) -> None:
-    """Deletes the only two members that serve, one after the other. They must not hold each other."""
-    with ensemble.step("deleting the two members that serve"), ensemble.paused(0):
-        wait_until("the leader has dropped it", lambda: "synced_followers 1.0" in all_metrics(ensemble, [1, 2]))
-        ensemble.kubectl("delete", "pod", f"{NAME}-2", "--wait=false")
-        ensemble.wait_for_log(2, "its stop would cost the quorum")
-        ensemble.kubectl("delete", "pods", f"{NAME}-1", f"{NAME}-2")
+    """Deletes the only two members that serve, one after the other, and without successors. They must not hold each other."""
+    with ensemble.step("deleting the two members that serve"):
+        with ensemble.paused(0):
+            wait_until("the leader has dropped it", lambda: "synced_followers 1.0" in all_metrics(ensemble, [1, 2]))
+            ensemble.kubectl("delete", "statefulset", NAME, "--cascade=orphan")
+            ensemble.kubectl("delete", "pod", f"{NAME}-2", "--wait=false")
+            ensemble.wait_for_log(2, "its stop would cost the quorum")
+            ensemble.kubectl("delete", "pods", f"{NAME}-1", f"{NAME}-2")
+        ensemble.upgrade()
 
 
 def earlier_volumes(ensemble: Ensemble) -> None:
