@@ -2,6 +2,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "ringkeeper.fullname" . }}-scripts
+  namespace: {{ quote .Release.Namespace }}
   labels: {{- include "ringkeeper.labels" . | nindent 4 }}
 data:
   # The pods do not restart when this changes, so scaling leaves the members running.
@@ -13,4 +14,14 @@ data:
     has_client_tls={{ ne .Values.tls.client.existingSecret "" }}
     admin_certificate={{ include "ringkeeper.adminCertificate" . }}
     auth_scheme={{ ternary "sasl" "digest" .Values.sasl.required }}
+    is_restoring={{ not (empty (include "ringkeeper.isRestoring" .)) }}
+    {{- range $variable, $value := include "ringkeeper.state" . | fromYaml }}
+    {{ $variable }}={{ toString $value | squote }}
+    {{- end }}
+  {{- if include "ringkeeper.migration" . }}
+  # Bitnami's ConfigMap has the same name. Its remaining pods start ZooKeeper through this key whenever their container restarts.
+  setup.sh: |
+    #!/bin/bash
+    ZOO_SERVER_ID=$((${HOSTNAME##*-} + 1)) exec /entrypoint.sh /run.sh
+  {{- end }}
   {{- (.Files.Glob "scripts/*").AsConfig | nindent 2 }}
