@@ -109,8 +109,8 @@ pub(super) const KEYS: &[Key] = &[
         "secret",
     )
     .about(
-        "`computed` gives clients the session passwords that ZooKeeper and Ringkeeper up to 0.5.0 accept, and that any \
-         client can compute. Use it only to go back to those. On one member, it affects the whole ensemble.",
+        "`computed` gives clients the session passwords that ZooKeeper accepts, and that any client can compute. Use it \
+         only to go back to ZooKeeper or to a release that needs them. On one member, it affects the whole ensemble.",
     ),
     key("ringkeeper.resultBufferMb", Own, int(0, 65_536, "MiB"), "32")
         .about("The memory per serving core for recent results, which let a proxy move busy sessions; 0 disables it."),
