@@ -1,93 +1,80 @@
 //! Generates docs/reference/commands.md from the clap definitions and the table of `ringkeeper cli` commands.
+//!
+//! The page is only an index. The options and examples are in `--help` and the man pages.
 
-use clap::{Arg, Command, Id};
+use std::collections::BTreeSet;
+
+use clap::Command;
+use regex::Regex;
 use shell::operations::COMMANDS;
 
-use super::{check_page, code, table};
-
-/// The width of the help texts, which otherwise depends on the terminal.
-const WIDTH: usize = 110;
+use super::{check_page, code};
 
 const INTRODUCTION: &str = "\
 # Command reference
 
-This page contains the `--help` text of every `ringkeeper` subcommand, followed by the
-[commands of `ringkeeper cli`](#commands-of-ringkeeper-cli). Options that a command shares with its
-subcommands, such as `--log-level` and `--server`, are not repeated for each subcommand.
+`ringkeeper COMMAND --help` and `man ringkeeper-COMMAND` have the options, examples and exit codes.
+
 ";
 
 const CLI_INTRODUCTION: &str = "
 ## Commands of `ringkeeper cli`
 
-Run one of these as `ringkeeper cli COMMAND`, or type it in the interactive shell. The [guide](../applications/cli.md) has examples.
+`ringkeeper cli help COMMAND` prints the arguments and options. The [guide](../applications/cli.md) has examples.
+
+";
+
+const VARIABLES_INTRODUCTION: &str = "
+## Environment variables
+
+Each is explained in the `--help` of the commands that read or set it:
+
 ";
 
 #[test]
 fn the_commands_page_is_current() {
-    let mut root = reproducible(command::definition()).disable_help_subcommand(true);
+    let mut root = command::definition().disable_help_subcommand(true);
     root.build();
 
     let mut page = INTRODUCTION.to_owned();
-    page += &table(["Command", "Description"], visible_subcommands(&root).map(index_row));
-    add_help(&mut page, "ringkeeper", root, &[]);
-    page += CLI_INTRODUCTION;
-    let rows = COMMANDS.iter().map(|spec| {
-        let usage = format!("{} {}", spec.name, spec.usage);
-        [code(usage.trim_end()), spec.about.to_owned()]
-    });
-    page += &table(["Command", "Description"], rows);
-    check_page("commands.md", &page);
-}
+    for command in visible_subcommands(&root) {
+        let about = command.get_about().expect("every command has a description");
+        page += &format!("- `{}`: {about}\n", command.get_name());
+    }
 
-/// Makes the help of `command` and its subcommands independent of the terminal and of environment variables.
-fn reproducible(command: Command) -> Command {
-    let hide_value = |argument: Arg| {
-        if argument.get_env().is_some() {
-            argument.hide_env_values(true)
-        } else {
-            argument
-        }
-    };
-    command
-        .term_width(WIDTH)
-        .mut_args(hide_value)
-        .mut_subcommands(reproducible)
+    page += CLI_INTRODUCTION;
+    for spec in COMMANDS {
+        page += &format!("- `{}`: {}\n", spec.name, summary(spec.about));
+    }
+
+    page += VARIABLES_INTRODUCTION;
+    let names: Vec<String> = variables(&root).into_iter().collect();
+    page += &names.join(",\n");
+    check_page("commands.md", &page);
 }
 
 fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|command| !command.is_hide_set())
 }
 
-fn index_row(command: &Command) -> [String; 2] {
-    let name = command.get_name();
-    [
-        format!("[`{name}`](#ringkeeper-{name})"),
-        command.get_about().map(ToString::to_string).unwrap_or_default(),
-    ]
+/// Returns the description of a `cli` command without the details and examples that follow its first clause.
+fn summary(about: &str) -> &str {
+    let ends = ["; ", ": ", ", as in "].into_iter().filter_map(|mark| about.find(mark));
+    &about[..ends.min().unwrap_or(about.len())]
 }
 
-/// Appends a section for `command`, whose full name is `path`, and one for each of its subcommands. It omits the
-/// `inherited` options.
-fn add_help(page: &mut String, path: &str, command: Command, inherited: &[Id]) {
-    let shared = command
-        .get_arguments()
-        .filter(|argument| argument.is_global_set() && !argument.is_hide_set());
-    let shared: Vec<Id> = shared.map(|argument| argument.get_id().clone()).collect();
-    let mut command = command.mut_args(|argument| {
-        if inherited.contains(argument.get_id()) {
-            argument.hide(true)
-        } else {
-            argument
-        }
-    });
+/// Returns the environment variables that the help of `command` and of its subcommands names, as inline code.
+fn variables(command: &Command) -> BTreeSet<String> {
+    let variable = Regex::new("RINGKEEPER_[A-Z_]+").expect("the pattern is valid");
+    let help = help_texts(command);
+    variable.find_iter(&help).map(|found| code(found.as_str())).collect()
+}
 
-    // A path such as `ringkeeper a b` gets a subsection under `ringkeeper a`.
-    let is_nested = path.split(' ').count() > 2;
-    let level = if is_nested { "###" } else { "##" };
-    let help = command.render_long_help().to_string();
-    *page += &format!("\n{level} `{path}`\n\n```text\n{}\n```\n", help.trim_end());
-    for subcommand in visible_subcommands(&command) {
-        let subcommand_path = format!("{path} {}", subcommand.get_name());
-        add_help(page, &subcommand_path, subcommand.clone(), &shared);
+/// Returns the `--help` text of `command`, followed by those of its subcommands.
+fn help_texts(command: &Command) -> String {
+    let mut text = command.clone().render_long_help().to_string();
+    for subcommand in visible_subcommands(command) {
+        text += &help_texts(subcommand);
     }
+    text
 }

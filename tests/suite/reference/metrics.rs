@@ -27,11 +27,12 @@ Prometheus's text format. [Monitoring](../operating/monitoring.md) explains how 
 | gauge, counter | `zk_NAME` | `NAME` |
 | text | `zk_NAME` | not reported |
 | summary | `zk_avg_NAME`, and likewise `min`, `max`, `cnt` and `sum` | `NAME` with `quantile` 0.5, `NAME_count`, `NAME_sum` |
-| summary with percentiles | as a summary, plus `p50`, `p95`, `p99` and `p999` | as a summary, with `quantile` 0.5, 0.9 and 0.99 |
-| histogram | as a summary with percentiles, in microseconds | `NAME_bucket` with `le`, `NAME_count`, `NAME_sum`, in seconds |
+| latency | as a summary, plus `p50`, `p95`, `p99` and `p999` | as a summary, with `quantile` 0.5, 0.9 and 0.99 |
+| request stage | as a latency, in microseconds | a histogram: `NAME_bucket` with `le`, `NAME_count`, `NAME_sum`, in seconds |
 
-Labels appear in `/metrics`, where quantiles cover about the last ten minutes. In `mntr`, the value of the label `key`
-is a prefix of the name, as in `zk_avg_2_learner_handler_qp_size`.
+A metric has the type of its section, unless another follows its name. Labels appear in `/metrics`, where quantiles
+cover about the last ten minutes. In `mntr`, the value of the label `key` is a prefix of the name, as in
+`zk_avg_2_learner_handler_qp_size`.
 
 If `metricsProvider.className` names ZooKeeper's Prometheus provider, `mntr` reports the samples of `/metrics` with the
 prefix `zk_`, as ZooKeeper does. Text values and histograms keep their `mntr` form, and
@@ -47,6 +48,7 @@ struct Metric {
     section: &'static str,
     name: String,
     kind: &'static str,
+    /// The labels, except `quantile` and `le`, which follow from the type.
     labels: Vec<&'static str>,
     description: String,
     /// The name in `/metrics`, unless the value is text.
@@ -91,7 +93,7 @@ fn the_metrics_page_is_current() {
     for section in documented_metrics().chunk_by(|metric, next| metric.section == next.section) {
         page += &format!("\n## {}\n", section[0].section);
         let rows = section.iter().map(Metric::row);
-        page += &table(["Metric", "Type", "Labels", "Description"], rows);
+        page += &table(["Metric", "Description"], rows);
     }
     check_page("metrics.md", &page);
 }
@@ -213,15 +215,7 @@ impl Metric {
             Value::Stage(..) => format!("ringkeeper_{}_seconds", family.name.trim_end_matches("_us")),
             _ => family.name.to_owned(),
         };
-        let mut labels = Vec::new();
-        if family.key.is_some() {
-            labels.push("key");
-        }
-        match family.value {
-            Value::Count(_) => {}
-            Value::Summary(_) | Value::Latency(_) => labels.push("quantile"),
-            Value::Stage(..) => labels.push("le"),
-        }
+        let labels = if family.key.is_some() { vec!["key"] } else { Vec::new() };
 
         Metric {
             section,
@@ -246,15 +240,21 @@ impl Metric {
         }
     }
 
-    fn row(&self) -> [String; 4] {
-        let name = match &self.exported {
+    fn row(&self) -> [String; 2] {
+        let mut name = match &self.exported {
             Some(exported) if *exported != self.name => {
                 format!("`{}` in `mntr`, `{exported}` in `/metrics`", self.name)
             }
             _ => code(&self.name),
         };
-        let labels: Vec<String> = self.labels.iter().copied().map(code).collect();
-        [name, self.kind.to_owned(), labels.join(", "), self.description.clone()]
+        let section_names_the_type = self.kind != "text" && !self.prefixes.is_empty();
+        if !section_names_the_type {
+            name += &format!(" ({})", self.kind);
+        }
+        if !self.labels.is_empty() {
+            name += &format!(" by `{}`", self.labels.join("`, `"));
+        }
+        [name, self.description.clone()]
     }
 
     /// Returns regular expressions for the metric's names in `mntr`, and for its name and type in `/metrics`.
