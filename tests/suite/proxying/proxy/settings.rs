@@ -136,7 +136,7 @@ fn a_port_that_is_in_use_is_named_and_exits_with_1() {
 
 #[test]
 fn the_documented_file_is_valid() {
-    let page = include_str!("../../../../docs/operating/proxy.md");
+    let page = include_str!("../../../../docs/operating/load-balancing.md");
     let (_, rest) = page.split_once("```toml\n").expect("the page has an example");
     let (example, _) = rest.split_once("```").expect("the block ends");
 

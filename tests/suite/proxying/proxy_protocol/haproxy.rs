@@ -1,4 +1,4 @@
-//! Runs the HAProxy configuration of docs/operating/haproxy.md in front of three members.
+//! Runs the HAProxy configuration of docs/operating/load-balancing.md in front of three members.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ const CONNECTIONS_PER_ADDRESS: usize = 2;
 
 /// Returns the documented configuration with the addresses of `ensemble`.
 fn configuration(listen: SocketAddr, ensemble: &Ensemble) -> String {
-    let page = include_str!("../../../../docs/operating/haproxy.md");
+    let page = include_str!("../../../../docs/operating/load-balancing.md");
     let (_, rest) = page.split_once("```haproxy\n").expect("the page has a configuration");
     let (documented, _) = rest.split_once("```").expect("the block ends");
     let mut text = documented.to_owned();
