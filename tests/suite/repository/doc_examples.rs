@@ -10,14 +10,11 @@ use crate::command_line::commands::ringkeeper_line;
 use crate::start;
 
 /// The pages whose commands need only a new standalone server.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 7] = [
     "applications/cli.md",
-    "applications/counters.md",
-    "applications/groups.md",
-    "applications/leader-election.md",
+    "applications/coordination.md",
     "applications/locks.md",
     "applications/queues.md",
-    "applications/semaphores-and-barriers.md",
     "applications/service-discovery.md",
     "applications/shared-config.md",
     "reference/cli.md",
