@@ -57,7 +57,7 @@ def run_outside() -> int:
     if not (images.PEERS / "jars-log").is_dir():
         obstacles.append(f"ZooKeeper is not in {images.PEERS}; run tests/setup")
     if obstacles:
-        print("This host cannot run the cluster. CONTRIBUTING.md lists what it needs.", file=sys.stderr)
+        print("This host cannot run the cluster. tuning/package/README.md lists what it needs.", file=sys.stderr)
         print("\n".join(f"  - {obstacle}" for obstacle in obstacles), file=sys.stderr)
         return HOST_UNFIT
 

@@ -3,7 +3,7 @@ name: ringkeeper
 version: ${VERSION}
 arch: ${ARCHITECTURE}
 section: net
-# See "What the owner must fill in" in CONTRIBUTING.md.
+# See "What the owner must fill in" in tuning/package/README.md.
 maintainer: The Ringkeeper developers
 license: Apache-2.0
 changelog: target/package/changelog.yaml
