@@ -9,6 +9,7 @@
 //! - `znodes`: `cli`, and the recipes, such as `lock` and `queue`.
 //! - `diagnostics`: `bench`, `tune` and `doctor`.
 //! - `packaging`: `completions` and `package-files`.
+//! - `chart`: the steps of the Helm chart.
 //!
 //! What can be typed in `ringkeeper cli`, such as `ls` or `cp`, is not a subcommand, but an operation of the `cli`
 //! crate.
@@ -18,6 +19,7 @@
 //!
 //! Results go to stdout. Logs and error messages go to stderr.
 
+mod chart;
 mod data;
 mod diagnostics;
 mod ensemble;
@@ -137,6 +139,8 @@ enum Command {
     Completions(completions::Arguments),
     #[command(hide = true)]
     PackageFiles(package_files::Arguments),
+    #[command(hide = true)]
+    Chart(chart::Arguments),
     /// Print the version, and the commit if the build knows it.
     #[command(after_help = "Example:\n  ringkeeper version")]
     Version,
@@ -280,6 +284,7 @@ fn dispatch(command: Command, commit: Option<&str>) -> ExitCode {
         Command::Doctor(arguments) => fail_if_output_lost(doctor::run(&arguments, &version(commit))),
         Command::Completions(arguments) => fail_if_output_lost(completions::run(&arguments, documented())),
         Command::PackageFiles(arguments) => fail_if_output_lost(package_files::run(&arguments, documented())),
+        Command::Chart(arguments) => chart::run(&arguments),
         Command::Version => {
             outln!("ringkeeper {}", version(commit));
             fail_if_output_lost(ExitCode::SUCCESS)

@@ -22,7 +22,8 @@ struct RecipeOptions {
     #[command(flatten)]
     client: ClientArguments,
     /// ACL for every znode that the command creates, including parents. auth::cdrwa allows only the identity given with
-    /// --auth. [default: the ACL of PATH, or world:anyone:cdrwa if it does not exist]
+    /// --auth. [default: the ACL of PATH. A new PATH gets that of an ancestor that restricts creating, or else
+    /// world:anyone:cdrwa]
     #[arg(long, global = true, value_name = "SCHEME:ID:PERMISSIONS[,…]", value_parser = acl_list)]
     acl: Option<AclList>,
 }

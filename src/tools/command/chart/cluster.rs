@@ -1,0 +1,100 @@
+//! What a step can observe of the release's pods, and its clock. The tests replace both.
+
+use std::thread;
+use std::time::Duration;
+
+use super::report::Report;
+
+/// The pause between two checks of a condition that a step waits for.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pods of a release, by their members' ids. Every method returns within seconds, even if a pod does not respond.
+pub(super) trait Cluster: Sync {
+    /// Returns whether DNS knows the headless Service.
+    fn has_service(&self) -> bool;
+    /// Returns whether DNS knows the pod.
+    fn has_pod(&self, id: u8) -> bool;
+    /// Returns the role in which the member serves clients. ZooKeeper reports it too.
+    fn mode(&self, id: u8) -> Option<Mode>;
+    /// Returns whether the member's admin port reports that it is ready.
+    fn is_ready(&self, id: u8) -> bool;
+    /// Returns the member's metrics.
+    fn metrics(&self, id: u8) -> Option<Metrics>;
+    /// Returns the pod's own report.
+    fn report(&self, id: u8) -> Option<Report>;
+    /// Returns the time since the step has started.
+    fn elapsed(&self) -> Duration;
+    /// Blocks for this time.
+    fn pause(&self, time: Duration);
+}
+
+/// The role of a member that serves clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// It leads an ensemble, or is a standalone server.
+    Leader,
+    /// It follows a leader.
+    Follower,
+}
+
+/// The metrics that the steps need. One that a member does not report is 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Metrics {
+    /// The number of voters in the member's list.
+    pub voters: u8,
+    /// At a leader, the other voters that are in sync. New pods follow before they vote.
+    pub synced_voters: u8,
+    /// The memory of the data.
+    pub data_bytes: u64,
+    /// The limit on that memory, or 0 if there is none.
+    pub data_limit_bytes: u64,
+}
+
+impl Metrics {
+    /// Picks the values from a page for Prometheus.
+    pub(super) fn from_page(page: &str) -> Metrics {
+        let value = |name: &str| {
+            let mut numbers = page
+                .lines()
+                .filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            numbers.find_map(|text| text.parse::<f64>().ok()).unwrap_or_default()
+        };
+        Metrics {
+            voters: value("quorum_size") as u8,
+            synced_voters: (value("synced_followers") - value("synced_non_voting_followers")) as u8,
+            data_bytes: value("data_memory_bytes") as u64,
+            data_limit_bytes: value("data_memory_limit_bytes") as u64,
+        }
+    }
+}
+
+/// Asks several members at once, because an old address from DNS does not answer at all. Returns the answers that
+/// exist, each with its member's id.
+pub(super) fn ask_all<T: Send>(ids: impl Iterator<Item = u8>, ask: impl Fn(u8) -> Option<T> + Sync) -> Vec<(u8, T)> {
+    thread::scope(|scope| {
+        let ask = &ask;
+        let queries: Vec<_> = ids.map(|id| scope.spawn(move || Some((id, ask(id)?)))).collect();
+        let answers = queries
+            .into_iter()
+            .map(|query| query.join().expect("a query does not panic"));
+        answers.flatten().collect()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn followers_that_do_not_vote_are_not_counted() {
+        let page = "# HELP quorum_size Voters\nquorum_size_max 9.0\nquorum_size 3.0\nsynced_followers 3.0\n\
+                    synced_non_voting_followers 2.0\ndata_memory_bytes 1.048576E8\n";
+        let expected = Metrics {
+            voters: 3,
+            synced_voters: 1,
+            data_bytes: 100 << 20,
+            data_limit_bytes: 0,
+        };
+        assert_eq!(Metrics::from_page(page), expected);
+    }
+}

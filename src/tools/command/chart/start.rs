@@ -1,0 +1,134 @@
+//! `chart check-start`: compares a member that is about to start with the ones that run.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgAction, Args};
+use output::outln;
+
+use super::cluster::{Cluster, POLL_INTERVAL, ask_all};
+use super::data_limit;
+use super::release::{Bitnami, Release, Stages};
+use super::volume::Volume;
+use crate::error::CommandError;
+use crate::options::defines::Defines;
+
+/// How long CoreDNS caches an address by default.
+const DNS_CACHE_TIME: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    /// This member's id.
+    #[arg(long)]
+    id: u8,
+    #[command(flatten)]
+    volume: Volume,
+    #[command(flatten)]
+    stages: Stages,
+    /// Whether to compare this member with the others. It waits for DNS before an import in any case.
+    #[arg(long, action = ArgAction::Set)]
+    checks: bool,
+    #[command(flatten)]
+    defines: Defines,
+    /// The server's configuration.
+    #[arg(value_name = "zoo.cfg")]
+    config: PathBuf,
+}
+
+/// Returns once the member may start.
+pub(super) fn run(arguments: &Arguments, release: &Release, cluster: &impl Cluster) -> Result<(), CommandError> {
+    let id = arguments.id;
+    if arguments.checks {
+        check_stages(release, cluster, id, arguments.stages)?;
+        if let Some(limit_mib) = data_limit::limit_mib(&arguments.config, &arguments.defines) {
+            data_limit::check(cluster, release.ids().filter(|other| *other != id), limit_mib)?;
+        }
+        if arguments.volume.has_own_data() {
+            await_predecessor(release, cluster, id);
+        }
+    }
+
+    // ZooKeeper finds this pod only through DNS, and the next pod is replaced as soon as this one is ready.
+    if release.bitnami == Some(Bitnami::Takeover) && id > 1 && arguments.volume.awaits_import() {
+        let seconds = DNS_CACHE_TIME.as_secs();
+        outln!("waiting for {seconds} seconds, until ZooKeeper can find this pod's new address");
+        cluster.pause(DNS_CACHE_TIME);
+    }
+    Ok(())
+}
+
+/// Fails if a member runs that could not connect to this one, because the previous rollout has not reached it. This pod
+/// could otherwise become ready, and the next one's stop would leave no quorum.
+fn check_stages(release: &Release, cluster: &impl Cluster, id: u8, own: Stages) -> Result<(), String> {
+    let others = release.ids().filter(|other| *other != id);
+    for (other, report) in ask_all(others, |other| cluster.report(other)) {
+        let checked = report.stages.check_change_to(own);
+        checked.map_err(|skipped| format!("{} has another stage: {skipped}", release.pod(other)))?;
+    }
+    Ok(())
+}
+
+/// Makes old volumes that the ensemble does not list start one after the other, because they may be a quorum of an
+/// earlier ensemble. The server exits on another ensemble's data, so the next pod never starts.
+fn await_predecessor(release: &Release, cluster: &impl Cluster, id: u8) {
+    let previous = id.saturating_sub(1);
+    let lists = ask_all(1..previous, |other| cluster.metrics(other));
+    if !lists.iter().any(|(_, metrics)| (1..previous).contains(&metrics.voters)) {
+        return;
+    }
+
+    let pod = release.pod(previous);
+    outln!("this pod has data, but is not a member. It starts once {pod} serves.");
+    while !cluster.is_ready(previous) {
+        cluster.pause(POLL_INTERVAL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chart::fake::{Fake, Pod, release};
+    use crate::chart::release::Stage;
+
+    #[test]
+    fn a_member_does_not_start_while_another_is_two_stages_away() {
+        // The rollout of `accepted` has not reached the first pod.
+        let cluster = Fake::new(|id, _| {
+            let mut pod = Pod::follower(3);
+            pod.report.stages.sasl = if id == 1 { Stage::Disabled } else { Stage::Accepted };
+            Some(pod)
+        });
+        let start_with = |sasl| {
+            check_stages(
+                &release(3),
+                &cluster,
+                3,
+                Stages {
+                    sasl,
+                    ..Stages::default()
+                },
+            )
+        };
+
+        start_with(Stage::Accepted).unwrap();
+        let refusal = start_with(Stage::Used).unwrap_err();
+        assert!(refusal.starts_with("zk-0 has another stage"), "{refusal}");
+        assert!(refusal.contains("sasl.members.stage=accepted first"), "{refusal}");
+    }
+
+    #[test]
+    fn an_unlisted_volume_waits_for_the_previous_pod_even_if_the_first_one_is_down() {
+        let cluster = Fake::new(|id, second| (id == 2 || (id == 4 && second >= 7)).then(|| Pod::follower(3)));
+        await_predecessor(&release(5), &cluster, 4);
+        assert_eq!(cluster.elapsed(), Duration::ZERO, "the previous pod is a member");
+        await_predecessor(&release(5), &cluster, 5);
+        assert_eq!(cluster.elapsed(), Duration::from_secs(7));
+    }
+
+    #[test]
+    fn a_member_starts_at_once_while_no_other_one_runs() {
+        let cluster = Fake::new(|_, _| None);
+        await_predecessor(&release(3), &cluster, 3);
+        assert_eq!(cluster.elapsed(), Duration::ZERO);
+    }
+}
