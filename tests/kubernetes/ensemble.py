@@ -15,6 +15,7 @@ from shell import Failure, check, run, wait_until
 NAME = "ringkeeper"
 # Five members with the chart's request would not fit on a small host.
 CPU_REQUEST = "50m"
+SERVER_CONTAINERS = ["ringkeeper", "zookeeper"]
 
 
 def base_values(release: Release) -> list[str]:
@@ -103,7 +104,8 @@ class Ensemble:
 
     def containers(self) -> list[dict[str, Any]]:
         """Returns the status of each member's container."""
-        return [status for pod in self.pods() for status in pod["status"].get("containerStatuses", [])]
+        statuses = [status for pod in self.pods() for status in pod["status"].get("containerStatuses", [])]
+        return [status for status in statuses if status["name"] in SERVER_CONTAINERS]
 
     def exec(self, number: int, *words: str) -> str:
         """Runs `ringkeeper` in a pod."""

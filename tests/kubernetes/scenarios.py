@@ -1,16 +1,18 @@
 """The scenarios. Each step runs under writes, and ends with a check of every member. Times are printed, but decide nothing."""
 
+import base64
 import time
 from collections.abc import Callable
 
 from backups import restore_from_claim, restore_from_s3
+from capture import recording
 from client import OK, Session
 from ensemble import NAME, Ensemble
 from gitops import argo_cd, helm_4
 from security import secure
 from shell import check, check_refused, wait_until
 from takeover import take_over_ensemble, take_over_single_server
-from upgrades import earlier_volumes, previous_chart, unsafe_upgrades
+from upgrades import earlier_volumes, previous_chart, sidecar, unsafe_upgrades
 
 # Longer than empty members would wait for an absent one, and than DNS remembers that a name did not exist.
 ISOLATION_SECONDS = 40
@@ -20,7 +22,7 @@ SYSTEM_ERROR = -1
 def failures(ensemble: Ensemble) -> None:
     """Installs the defaults, and takes members away."""
     ensemble.install()
-    ensemble.helm("test", NAME)
+    check_that_the_jobs_hide_the_password(ensemble)
 
     with ensemble.step("killing the leader"):
         leader = ensemble.modes().index("leader")
@@ -38,6 +40,15 @@ def failures(ensemble: Ensemble) -> None:
         ensemble.replace_volume(0)
     with ensemble.step("deleting all pods"):
         ensemble.kubectl("delete", "pods", f"--selector=app.kubernetes.io/name={NAME}")
+
+
+def check_that_the_jobs_hide_the_password(ensemble: Ensemble) -> None:
+    """Records the packets of a hook and of `helm test`, whose path shows that the recording has their requests."""
+    with recording([pod["status"]["podIP"] for pod in ensemble.pods()]) as packets:
+        ensemble.upgrade()
+        ensemble.helm("test", NAME)
+    check(b"/helm-test-" in packets, "the recording has the test's request")
+    check(base64.b64decode(ensemble.password()) not in packets, "the password is not sent in plain text")
 
 
 def upgrade(ensemble: Ensemble) -> None:
@@ -122,6 +133,7 @@ SCENARIOS: dict[str, Callable[[Ensemble], None]] = {
     "upgrade": upgrade,
     "previous-chart": previous_chart,
     "unsafe-upgrades": unsafe_upgrades,
+    "sidecar": sidecar,
     "scaling": scaling,
     "earlier-volumes": earlier_volumes,
     "argo-cd": argo_cd,

@@ -81,8 +81,10 @@ def secure(ensemble: Ensemble) -> None:
 
     secrets = ["tls.client.existingSecret=client", "tls.members.existingSecret=members", "sasl.existingSecret=logins"]
     check_refused(lambda: ensemble.upgrade(*secrets), "tls.members.stage=accepted first")
-    with ensemble.step("TLS and SASL between members are accepted"):
-        ensemble.upgrade(*secrets, "tls.members.stage=accepted", "sasl.members.stage=accepted")
+    with ensemble.step("a pod refuses to skip a stage, and then TLS and SASL between members are accepted"):
+        ensemble.upgrade(*secrets, "tls.members.stage=used", options=("--no-hooks",))
+        ensemble.wait_for_log(2, "has another stage")
+        ensemble.upgrade("tls.members.stage=accepted", "sasl.members.stage=accepted")
 
     ensemble.tls = client_credentials(ensemble)
     for stage in ["used", "required"]:

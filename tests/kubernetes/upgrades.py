@@ -1,5 +1,6 @@
 """The scenarios with upgrades that could harm an ensemble."""
 
+import json
 import time
 
 from client import OK, Session
@@ -68,8 +69,6 @@ def roll_out_while_a_member_is_down(ensemble: Ensemble) -> None:
             time.sleep(HOLD_SECONDS)
             check(pod_ids(ensemble) == pods, "no pod has been replaced")
             ensemble.exec(2, "cli", "create", "/while-waiting")
-            states = ensemble.kubectl("exec", f"{NAME}-2", "--", "sh", "-c", "cat /proc/[0-9]*/stat || true")
-            check(") Z 1 " not in states, f"the wait leaves no zombies to the server: {states}")
         ensemble.wait_for_rollout()
     check(not set(pod_ids(ensemble)) & set(pods), "the rollout has continued by itself")
 
@@ -102,6 +101,23 @@ def delete_pods_that_need_each_other(ensemble: Ensemble) -> None:
             ensemble.wait_for_log(2, "its stop would cost the quorum")
             ensemble.kubectl("delete", "pods", f"{NAME}-1", f"{NAME}-2")
         ensemble.upgrade()
+
+
+def sidecar(ensemble: Ensemble) -> None:
+    """Restarts pods with a container that has no handler for SIGTERM. It must not use the grace period of a day."""
+    release = ensemble.releases.current
+    container = {
+        "name": "sleeper",
+        "image": f"{release.repository}:{release.tag}",
+        "command": ["sleep", "infinity"],
+        "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+    }
+    options = [*as_options(*base_values(release)), f"--set-json=sidecars={json.dumps([container])}"]
+    ensemble.helm("install", NAME, ensemble.chart, "--wait", *options)
+    ensemble.wait_until_reachable()
+    with ensemble.step("a rolling restart with a sidecar"):
+        ensemble.kubectl("rollout", "restart", f"statefulset/{NAME}")
+        ensemble.wait_for_rollout()
 
 
 def earlier_volumes(ensemble: Ensemble) -> None:

@@ -34,9 +34,9 @@ scaling:
 # A member does not start on a volume or with a limit that would harm the ensemble, and does not stop while the quorum needs it.
 memberChecks:
   enabled: true
-  # After this time, a terminating member stops even if that costs the quorum. `auto` is a day, or 300 with sidecars or
-  # initContainers. A container that ignores SIGTERM, also an injected one, delays every stop of its pod by this time.
-  quorumWaitSeconds: auto
+  # After this time, a terminating member stops even if that costs the quorum. It is part of the pod's grace period, so a
+  # sidecar that catches SIGTERM and keeps running delays every stop of its pod by this time.
+  quorumWaitSeconds: 86400
 
 # Settings of zoo.cfg, such as `maxClientCnxns: 200`. A change restarts the members one at a time.
 # The chart itself sets the directories, the ports, the member list, reconfigEnabled and standaloneEnabled.
@@ -186,8 +186,7 @@ securityContext:
   capabilities: { drop: [ALL] }
 serviceAccountName: ""
 
-# How long a terminating pod keeps serving, so that the Service stops sending clients to it first. With an image of 0.4.0 or
-# earlier, which also needs scaling.enabled=false, use 35.
+# How long a terminating pod keeps serving, so that the Service stops sending clients to it first.
 preStopSeconds: 3
 # The time that a member then has to complete its requests and to hand over.
 shutdownSeconds: 90
@@ -203,7 +202,7 @@ podAnnotations: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-# Containers for the members' pods. They must exit on SIGTERM; see memberChecks.quorumWaitSeconds.
+# Containers for the members' pods. They share the server's process namespace, so give them another user if they must not read its files.
 initContainers: []
 sidecars: []
 # Further resources. An entry that is a string is a template.

@@ -1,4 +1,6 @@
-//! The checks that the chart's scripts make. They run in a temporary directory, with stubs for the network.
+//! The checks that the chart's scripts make. They run in a temporary directory.
+//!
+//! The steps of `ringkeeper chart` that ask other pods are left out. They have unit tests, and run in `tests/kubernetes`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,7 +16,15 @@ use crate::command_line::suggested_commands::install_script;
 use crate::deployment::kubernetes::{list, text};
 
 /// The absolute paths that the scripts use.
-const ROOTS: [&str; 5] = ["/scripts", "/conf/", "/super", "/docker-entrypoint.sh", "/proc/1/fd/2"];
+const ROOTS: [&str; 7] = [
+    "/scripts",
+    "/conf/",
+    "/super",
+    "/sasl",
+    "/rclone/",
+    "/backup/",
+    "/docker-entrypoint.sh",
+];
 
 /// The files of member 3's pod.
 struct Pod {
@@ -22,7 +32,7 @@ struct Pod {
 }
 
 impl Pod {
-    /// Installs the scripts of a release with these values. No other member responds.
+    /// Installs the scripts of a release with these values.
     fn new(values: &[&str]) -> Pod {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let pod = Pod { folder };
@@ -32,14 +42,12 @@ impl Pod {
             pod.write(&format!("scripts/{name}"), pod.relocate(text(script)));
         }
 
-        for name in ["conf/.keep", "data/.keep", "bin/.keep", "proc/1/fd/2"] {
+        for name in ["conf/.keep", "data/.keep", "bin/.keep"] {
             pod.write(name, "");
         }
         install_script(&pod.path("docker-entrypoint.sh"), "echo started");
-        pod.stub("ringkeeper", &format!("exec {} \"$@\"", binary().display()));
-        pod.stub("wget", "exit 4");
-        pod.stub("getent", "exit 2");
-        pod.stub("nc", "exit 1");
+        let offline = "case $4 in check-start | report) exit 0 ;; esac";
+        pod.stub("ringkeeper", &format!("{offline}; exec {} \"$@\"", binary().display()));
         pod
     }
 
@@ -51,6 +59,10 @@ impl Pod {
         let path = self.path(name);
         fs::create_dir_all(path.parent().expect("it has a parent")).expect("the test owns the directory");
         fs::write(path, contents).expect("the disk has room");
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).expect("the script has written it")
     }
 
     fn stub(&self, program: &str, script: &str) {
@@ -127,8 +139,7 @@ fn a_member_does_not_start_in_another_namespace() {
 #[ignore = "needs other programs"]
 fn a_member_does_not_overlook_zookeepers_files() {
     let pod = Pod::new(&["bitnami=takeover,replicaCount=1"]);
-    let migrating = [("RINGKEEPER_MIGRATE", "from-zookeeper"), ("ZOO_MY_ID", "1")];
-    assert_refused(&pod.start(&migrating), "no data to take over");
+    assert_refused(&pod.start(&[("ZOO_MY_ID", "1")]), "no data to take over");
 
     pod.write("data/version-2/snapshot.0", "");
     assert_refused(&pod.start(&[]), "its log is missing");
@@ -156,51 +167,61 @@ fn a_volume_keeps_its_kind_of_member_list() {
     assert_refused(&scaled.start(&[("ZOO_SERVERS", &three)]), "cannot become fixed");
 }
 
-/// Regression: an upgrade that lowered the memory reached every member, and all creates failed.
+/// Regression: the hooks and `helm test` sent the password in plain text.
 #[test]
 #[ignore = "needs other programs"]
-fn a_member_does_not_start_with_a_lower_limit_than_the_data_needs() {
-    let pod = Pod::new(&[]);
-    let [used, limit] = [100 << 20, 90 << 20];
-    pod.stub(
-        "wget",
-        &format!("echo data_memory_bytes {used}.0; echo data_memory_limit_bytes {limit}.0"),
-    );
-    let start = |limit_mib: u32| pod.start(&[("ZOO_CFG_EXTRA", &format!("ringkeeper.dataMemoryMb={limit_mib}"))]);
+fn the_super_user_logs_in_with_sasl_unless_the_login_file_rules_that_out() {
+    let scheme = |values: &[&str], login_file: Option<&str>| {
+        let pod = Pod::new(values);
+        pod.write("super/password", "secret");
+        if let Some(text) = login_file {
+            pod.write("sasl/jaas.conf", text);
+        }
+        assert_started(pod.start(&[]));
+        let credentials = pod.read("conf/super.auth");
+        credentials.replace(":super:secret\n", "")
+    };
 
-    assert_refused(&start(89), "the data takes 100 MiB, but the new limit would be 89 MiB");
-    // Ephemeral znodes can exceed the limit, which must not keep a member from restarting.
-    assert_started(start(90));
+    assert_eq!(scheme(&[], None), "sasl");
+    let own = ["sasl.existingSecret=logins"];
+    assert_eq!(scheme(&own, Some(r#"Server { M required user_super="x"; };"#)), "sasl");
+    assert_eq!(scheme(&own, Some(r#"Server { M required user_bob="x"; };"#)), "digest");
 }
 
-/// Regression: a rollout stopped a member while another was down.
 #[test]
 #[ignore = "needs other programs"]
-fn a_member_delays_its_stop_only_while_the_quorum_needs_it() {
-    let pod = Pod::new(&[]);
-    assert_started(pod.start(&[]));
-    pod.stub("getent", "exit 0");
-    pod.stub("ringkeeper", r#"echo '{"mode":"leader"}'; echo '{"mode":null}'"#);
-    // Two of the followers do not vote. The first pause brings the other voter back.
-    let followers = pod.path("followers").display().to_string();
-    let metrics = format!("quorum_size 3.0\nsynced_followers $(cat {followers})\nsynced_non_voting_followers 2.0");
-    pod.stub("wget", &format!("echo \"{metrics}\""));
-    pod.stub("sleep", &format!("echo $1; [ $1 != 1 ] || echo 4 > {followers}"));
-
-    let pauses_with = |synchronized: &str| {
-        pod.write("followers", synchronized);
-        // The script must signal no process of this host.
-        let mut stop = pod.bash(&[]);
-        stop.arg("-c").arg(r#"kill() { false; }; . "$0" 86400 3 90"#);
-        stop.arg(pod.path("conf/scripts/stop.sh"));
-        run(&mut stop, LIMIT).expect_success("stop.sh").stdout
+fn the_generated_login_file_does_not_replace_that_of_the_values() {
+    let settings = |values: &[&str]| {
+        let pod = Pod::new(values);
+        pod.write("super/password", "secret");
+        assert_started(pod.start(&[]));
+        pod.read("conf/start.cfg")
     };
-    assert_eq!(pauses_with("4"), "3\n");
-    assert_eq!(pauses_with("3"), "1\n3\n");
+    assert_contains(&settings(&[]), "ringkeeper.loginFile=");
+    let own = r"config.java\.security\.auth\.login\.config=/mine";
+    assert_lacks(&settings(&[own]), "ringkeeper.loginFile=");
+}
 
-    // Regression: after the StatefulSet was deleted, its last two members waited for ever.
-    pod.stub("nc", "[ $1 = -d ] && echo waiting");
-    assert_eq!(pauses_with("3"), "3\n");
+/// Regression: `--copy-dest` made every upload after the first fail on a storage that cannot copy, such as SFTP.
+#[test]
+#[ignore = "needs other programs"]
+fn an_upload_copies_within_the_storage_only_if_that_can_copy() {
+    let upload = |can_copy: &str| {
+        let pod = Pod::new(&[]);
+        pod.write("rclone/rclone.conf", "[store]");
+        pod.write("backup/.base", "1-20270108T120000Z-0a");
+        pod.write("backup/.status", "0");
+        let calls = pod.path("calls");
+        let script = format!(r#"echo "$*" >>{}; echo '"Copy": {can_copy}'"#, calls.display());
+        pod.stub("rclone", &script);
+
+        let mut remote = pod.bash(&[]);
+        remote.arg(pod.path("scripts/remote.sh"));
+        run(remote.args(["upload", "store:bucket", "new"]), LIMIT).expect_success("remote.sh");
+        pod.read("calls")
+    };
+    assert_contains(&upload("true"), "--copy-dest=store:bucket/1-");
+    assert_lacks(&upload("false"), "--copy-dest");
 }
 
 #[test]
@@ -211,8 +232,7 @@ fn a_password_from_any_editor_gives_the_same_credentials() {
     for saved in ["pä ss".as_bytes(), "\u{feff}pä ss\r\n".as_bytes(), &utf16] {
         pod.write("super/password", saved);
         assert_started(pod.start(&[]));
-        let credentials = fs::read_to_string(pod.path("conf/super.auth")).unwrap();
-        assert_eq!(credentials, "digest:super:pä ss\n");
+        assert_eq!(pod.read("conf/super.auth"), "sasl:super:pä ss\n");
     }
     for saved in [b"one\ntwo".as_slice(), b"pass ", b"p\xe4ss", b"p\0a\0s\0s\0"] {
         pod.write("super/password", saved);
@@ -226,7 +246,7 @@ fn the_hook_refuses_steps_that_the_running_release_cannot_take() {
     let pod = Pod::new(&[]);
     let certificate = "tls.members.existingSecret=members";
     assert_refused(&pod.before_upgrade(&[certificate]), "tls.members.stage=accepted first");
-    assert_refused(&pod.before_upgrade(&["bitnami=done"]), "Keep it at \"\"");
+    assert_refused(&pod.before_upgrade(&["bitnami=done"]), "cannot be added or removed");
     let accepted = pod.before_upgrade(&[certificate, "tls.members.stage=accepted"]);
     accepted.expect_success("the next stage");
 
@@ -238,19 +258,8 @@ fn the_hook_refuses_steps_that_the_running_release_cannot_take() {
     pod.before_upgrade(&[certificate]).expect_success("a first sync");
 
     pod.write("scripts/setup.sh", "");
-    pod.stub("getent", "case $2 in *-zookeeper-[012].*) exit 0 ;; *) exit 2 ;; esac");
     assert_refused(&pod.before_upgrade(&[]), "Set bitnami=takeover");
-    assert_refused(
-        &pod.before_upgrade(&["bitnami=takeover,replicaCount=1"]),
-        "more than 1 pods",
-    );
-    assert_refused(
-        &pod.before_upgrade(&["bitnami=takeover,replicaCount=5"]),
-        "no running pod 4",
-    );
-    pod.before_upgrade(&["bitnami=takeover"]).expect_success("a takeover");
 
-    pod.stub("nc", "case $3 in *-zookeeper-[12].*) echo Mode: follower ;; esac");
-    let without_one = pod.before_upgrade(&["bitnami=takeover,scaling.timeoutSeconds=1"]);
-    assert_refused(&without_one, "pod 0 does not serve");
+    pod.write("scripts/values.sh", "replica_count=5");
+    assert_refused(&pod.before_upgrade(&[]), "Upgrade with replicaCount=5");
 }

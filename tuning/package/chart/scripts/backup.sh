@@ -1,15 +1,15 @@
-# shellcheck shell=bash disable=SC2154 # prelude.sh sets the variables
+# shellcheck shell=bash disable=SC2154 source=/dev/null # prelude.sh sets the variables
 # backup.sh KEEP claim|remote: continues the release's backup over HTTPS, from any member that serves, and verifies it.
 # A restored copy may share the claim.
 
-# shellcheck source=/dev/null
 . /scripts/prelude.sh
+. /scripts/secrets.sh
 keep=$1 destination=$2
 
 # A member can take two minutes to load a new certificate.
 readonly wait_seconds_max=150
 readonly authority=/tls/$admin_certificate/ca.crt
-servers=$(addresses "$replica_count" https:// 8080)
+servers=$(addresses https:// 8080)
 
 has_ready_member() {
     local server

@@ -12,14 +12,8 @@ readonly record=$ZOO_DATA_DIR/restored-at
 [ ! -e "$record" ] || fail "this volume has another restored state. To replace it, delete the StatefulSet and its claims, and repeat the helm command."
 [ -d "/backup/$RESTORE_FROM" ] || fail "the claim has no backup of $RESTORE_FROM. Set restore.from to one of: $(ls -m --ignore=lost+found /backup)"
 
-[ -s "$ZOO_DATA_DIR/myid" ] || echo "$ZOO_MY_ID" >"$ZOO_DATA_DIR/myid"
-# The settings may contain passwords.
-(umask 077 && : >/conf/restore.cfg)
-# shellcheck disable=SC2086 # one line for each word
-printf '%s\n' "dataDir=$ZOO_DATA_DIR" "dataLogDir=$ZOO_DATA_LOG_DIR" "initLimit=$ZOO_INIT_LIMIT" "syncLimit=$ZOO_SYNC_LIMIT" \
-    clientPort=2181 $ZOO_SERVERS $ZOO_CFG_EXTRA >/conf/restore.cfg
 # shellcheck disable=SC2086 # one word for each option
-ringkeeper restore ${SERVER_JVMFLAGS:-} --at "$RESTORE_AT" "/backup/$RESTORE_FROM" /conf/restore.cfg
+ringkeeper restore ${SERVER_JVMFLAGS:-} --at "$RESTORE_AT" "/backup/$RESTORE_FROM" /conf/start.cfg
 
 echo "$RESTORE_FROM $RESTORE_AT" >"$record"
 sync "$record"

@@ -1,18 +1,18 @@
-# shellcheck shell=bash disable=SC2154 # prelude.sh sets the variables
+# shellcheck shell=bash disable=SC2154 source=/dev/null # prelude.sh sets the variables
 # `helm test`: checks that every pod serves and is in the member list, and writes through the Service.
 
-# shellcheck source=/dev/null
 . /scripts/prelude.sh
+. /scripts/secrets.sh
 use_credentials
 
 # The members do not wait for DNS, which can lack a new pod's name or address for half a minute.
 readonly dns_seconds_max=60
-until ringkeeper status --server "$(addresses "$replica_count" "" "$port")" >/conf/status 2>&1; do
+until ringkeeper status --server "$(addresses "" "$port")" >/conf/status 2>&1; do
     ((SECONDS < dns_seconds_max)) || fail "not all members serve:"$'\n'"$(</conf/status)"
     sleep 1
 done
 cat /conf/status
-check_single_leader
+chart check-leader
 
 # A single server with a fixed list is standalone, and has no member list.
 members=$(ringkeeper cli config | grep -c '^server\.') || members=1

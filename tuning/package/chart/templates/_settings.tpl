@@ -94,14 +94,24 @@ quorum.auth.serverRequireSasl: {{ eq $saslStage "required" }}
 {{- end }}
 {{- end -}}
 
-{{/* The values that an upgrade cannot change freely. scripts/before.sh compares the old ones with the new ones. */}}
-{{- define "ringkeeper.state" -}}
-bitnami: {{ default "" .Values.bitnami | quote }}
-scales: {{ not (empty (include "ringkeeper.scales" .)) }}
-tls_stage: {{ include "ringkeeper.memberTlsStage" . }}
-sasl_stage: {{ .Values.sasl.members.stage }}
-{{- $dataLimit := dig "config" "ringkeeper.dataMemoryMb" "auto" .Values.AsMap }}
-memory: {{ printf "%s/%s" (toJson ((.Values.resources).limits).memory) (toJson $dataLimit) | replace "\"" "" | quote }}
+{{- define "ringkeeper.dataLimit" -}}
+{{ dig "config" "ringkeeper.dataMemoryMb" "auto" .Values.AsMap | include "ringkeeper.text" }}
+{{- end -}}
+
+{{/* What `ringkeeper chart` knows about a release, as JSON. The hook before an upgrade compares the old one with the new one. */}}
+{{- define "ringkeeper.release" -}}
+{{- $release := dict "name" (include "ringkeeper.fullname" .) "domain" (include "ringkeeper.domain" .) "count" (int .Values.replicaCount) -}}
+{{- with .Values.bitnami }}{{ $_ := set $release "bitnami" . }}{{ end -}}
+{{- $_ := set $release "scales" (not (empty (include "ringkeeper.scales" .))) -}}
+{{- $_ := set $release "stages" (dict "tls" (include "ringkeeper.memberTlsStage" .) "sasl" .Values.sasl.members.stage) -}}
+{{- $_ := set $release "memory" (list ((.Values.resources).limits).memory (include "ringkeeper.dataLimit" .) | toString | sha256sum | trunc 16) -}}
+{{ toJson $release }}
+{{- end -}}
+
+{{/* Whether the values configure SASL for clients. Otherwise the members get a login file with only the super user. */}}
+{{- define "ringkeeper.hasOwnLogins" -}}
+{{- $settings := toJson (list (keys (default dict .Values.config)) .Values.extraEnv) -}}
+{{- if or .Values.sasl.existingSecret (regexMatch `loginFile|login\.config|fips-mode|serverconfig` $settings) }}true{{ end -}}
 {{- end -}}
 
 {{/* The certificate with which the admin port also accepts HTTPS: members, client, admin, or none. */}}

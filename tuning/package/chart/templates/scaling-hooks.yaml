@@ -5,10 +5,8 @@
 
 {{- /* A restore starts without an ensemble. */ -}}
 {{- if and (or .Values.scaling.enabled .Values.bitnami (include "ringkeeper.hasMemberChecks" .)) (not (include "ringkeeper.isRestoring" .)) -}}
-{{- $state := include "ringkeeper.state" . | fromYaml -}}
-{{- $hosts := printf "%s-%%d.%s" (include "ringkeeper.fullname" .) (include "ringkeeper.domain" .) -}}
-{{- $arguments := list "-c" (.Files.Get "scripts/before.sh") "before.sh" $count $seconds $hosts -}}
-{{- $arguments = concat $arguments (list $state.bitnami (toString $state.scales) $state.tls_stage $state.sasl_stage $state.memory) -}}
+{{- $arguments := list "-c" (.Files.Get "scripts/before.sh") "before.sh" (include "ringkeeper.release" .) -}}
+{{- $arguments = concat $arguments (list $count $seconds (include "ringkeeper.dataLimit" .)) -}}
 {{- $pod := include "ringkeeper.jobPod" (dict "root" . "arguments" $arguments) | fromYaml -}}
 {{- /* A single member cannot compare its data limit with the others'. The hook computes it, so it needs the same memory. */ -}}
 {{- if eq $count "1" -}}

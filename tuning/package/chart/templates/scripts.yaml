@@ -1,3 +1,4 @@
+{{- $hasOwnLogins := not (empty (include "ringkeeper.hasOwnLogins" .)) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -13,11 +14,10 @@ data:
     replica_count={{ .Values.replicaCount }}
     has_client_tls={{ ne .Values.tls.client.existingSecret "" }}
     admin_certificate={{ include "ringkeeper.adminCertificate" . }}
-    auth_scheme={{ ternary "sasl" "digest" .Values.sasl.required }}
+    has_own_logins={{ $hasOwnLogins }}
+    auth_scheme={{ ternary "sasl" "digest" (or .Values.sasl.required (not $hasOwnLogins)) }}
     is_restoring={{ not (empty (include "ringkeeper.isRestoring" .)) }}
-    {{- range $variable, $value := include "ringkeeper.state" . | fromYaml }}
-    {{ $variable }}={{ toString $value | squote }}
-    {{- end }}
+    release={{ include "ringkeeper.release" . | squote }}
   {{- if include "ringkeeper.migration" . }}
   # Bitnami's ConfigMap has the same name. Its remaining pods start ZooKeeper through this key whenever their container restarts.
   setup.sh: |

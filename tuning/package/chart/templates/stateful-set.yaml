@@ -9,12 +9,7 @@
 {{- $logVolume := ternary "log" "data-log" (empty .Values.bitnami) -}}
 {{- $stopSeconds := add .Values.preStopSeconds .Values.shutdownSeconds -}}
 {{- $hasChecks := include "ringkeeper.hasMemberChecks" . -}}
-{{- $wait := dig "memberChecks" "quorumWaitSeconds" "auto" .Values.AsMap -}}
-{{- if eq (toString $wait) "auto" -}}
-{{- /* The wait is part of the grace period, all of which passes if another container ignores SIGTERM. */ -}}
-{{- $hasOthers := or .Values.sidecars .Values.initContainers (include "ringkeeper.isRestoring" .) -}}
-{{- $wait = ternary 86400 300 (empty $hasOthers) -}}
-{{- end -}}
+{{- $wait := dig "memberChecks" "quorumWaitSeconds" 86400 .Values.AsMap -}}
 {{- $waitSeconds := ternary 0 (int $wait) (empty $hasChecks) -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -80,6 +75,10 @@ spec:
       {{- include "ringkeeper.podFields" . | nindent 6 }}
       # Includes preStop. A graceful shutdown completes in-flight requests and transfers leadership.
       terminationGracePeriodSeconds: {{ add $waitSeconds $stopSeconds }}
+      {{- if $hasChecks }}
+      # The first process of a namespace ignores SIGTERM unless it handles it. A sidecar would then use all of that period.
+      shareProcessNamespace: true
+      {{- end }}
       {{- with concat (default list .Values.initContainers) (include "ringkeeper.restoreInitContainers" . | fromYamlArray) }}
       initContainers: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -97,6 +96,8 @@ spec:
             {{- if $hasScript }}
             {{- include "ringkeeper.namespaceVariable" . | nindent 12 }}
             - { name: MEMBER_CHECKS, value: {{ not (empty $hasChecks) | quote }} }
+            - { name: TLS_STAGE, value: {{ include "ringkeeper.memberTlsStage" . }} }
+            - { name: SASL_STAGE, value: {{ .Values.sasl.members.stage }} }
             {{- end }}
             {{- if not $scales }}
             {{- $clientPort := ternary ";2181" "" (and $client.plaintext (empty .Values.bitnami)) }}
