@@ -23,7 +23,7 @@ def take_over_ensemble(ensemble: Ensemble) -> None:
         restart_zookeeper(ensemble)
         ensemble.wait_for_rollout()
     check(not any(runs_zookeeper(pod) for pod in ensemble.pods()), "every pod has been replaced")
-    check_refused(lambda: upgrade(ensemble), 'Keep it at "takeover"')
+    check_refused(lambda: upgrade(ensemble), "cannot be added or removed")
     go_back(ensemble, 3)
     take_over(ensemble, 3)
 
