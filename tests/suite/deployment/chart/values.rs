@@ -80,8 +80,10 @@ fn additions_reach_the_pods_and_the_claims() {
     let pod = &member_pod(&all)["spec"];
     assert_eq!(pod["initContainers"][0]["name"], "prepare");
     assert_eq!(pod["containers"][1]["name"], "agent");
-    // Regression: a sidecar that ignored SIGTERM kept its pod for a day.
-    assert_eq!(pod["terminationGracePeriodSeconds"], 393);
+    // Regression: as the first process of its namespace, a sidecar ignored SIGTERM, and kept its pod for a day.
+    assert_eq!(pod["shareProcessNamespace"], true);
+    // Regression: with a sidecar, a member stopped after five minutes, even at the cost of the quorum.
+    assert_eq!(pod["terminationGracePeriodSeconds"], 86_493);
 
     let probe = &pod["containers"][0]["readinessProbe"];
     assert_eq!(probe["periodSeconds"], 7);
