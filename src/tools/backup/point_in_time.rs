@@ -259,7 +259,9 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     let has_started = |timeline: &TimelineFiles| {
         taken_ms(timeline) <= time || complete_until(timeline).is_some_and(|until| until < time)
     };
-    match timelines[..begun_count].iter().rposition(has_started) {
+    let last_begun = timelines[..begun_count].iter().rposition(has_started);
+    // A timeline from `backup --since` can end before it has begun.
+    match last_begun.or_else(|| timelines.iter().position(has_started)) {
         Some(index) => Err(uncovered(timelines, index, &format_time_exact(time))),
         None => {
             let start = timelines.iter().map(taken_ms).min().unwrap_or_default();
@@ -286,7 +288,8 @@ fn uncovered(timelines: &[TimelineFiles], index: usize, point: &str) -> FindErro
         .map(|time| format!(", current at {}", format_time_exact(time)))
         .unwrap_or_default();
     FindError::Uncovered(format!(
-        "{point} is {place}. The last state before it is {end}{until}. To use that state, name its zxid: {}",
+        "{point} is {place}. The last state before it is {end}{until}. To use that state, name its zxid: \
+         `@{end}` in `cli`, or {}",
         restore_command(&timeline.dir, end)
     ))
 }
@@ -329,6 +332,7 @@ fn state_at(timeline: &TimelineFiles, time: i64) -> Result<Option<Zxid>, Damaged
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::manifest::{SnapshotRecord, TimelineRecord};
 
     #[test]
     fn a_point_in_time_parses_from_a_zxid_a_time_or_an_age() {
@@ -354,6 +358,38 @@ mod tests {
         };
         let age = Timestamp::now().as_millisecond() - time;
         assert_eq!(age / MINUTE_MS, 90, "{age}");
+    }
+
+    /// Regression test: `backup --since` can end before its timeline's name, and a time between the two was reported as
+    /// before the start.
+    #[test]
+    fn a_time_after_a_fetched_history_is_after_the_end() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("version-2")).unwrap();
+        let snapshot = BackupFile {
+            zxid: Zxid::ZERO,
+            path: folder.path().join("version-2/snapshot.0"),
+            record: Some(SnapshotRecord {
+                len: 0,
+                crc32: 0,
+                taken_ms: 10_000,
+            }),
+        };
+        let timelines = [TimelineFiles {
+            dir: folder.path().to_owned(),
+            name: String::new(),
+            begun_ms: 60_000,
+            record: Some(TimelineRecord {
+                complete_until_ms: Some(50_000),
+                ..TimelineRecord::default()
+            }),
+            snapshots: vec![snapshot],
+            logs: Vec::new(),
+        }];
+
+        let error_at = |time| locate_time(&timelines, time).err().unwrap().to_string();
+        assert!(error_at(5_000).contains("before the start of the backup"));
+        assert!(error_at(55_000).contains("after the end of the backup"));
     }
 
     #[test]
