@@ -15,7 +15,7 @@ DATA_MIB = 80
 
 
 def previous_chart(ensemble: Ensemble) -> None:
-    """Upgrades from the previous release's chart with the same values, scales, and enlarges the volumes."""
+    """Upgrades from the previous release's chart with the same values, scales, enlarges the volumes, and goes back."""
     previous, current = ensemble.releases.previous, ensemble.releases.current
     values = ["config.snapCount=200000", "networkPolicy.enabled=true", "persistence.size=5Gi"]
     ensemble.helm("install", NAME, previous.chart, "--wait", *as_options(*base_values(previous), *values))
@@ -23,6 +23,7 @@ def previous_chart(ensemble: Ensemble) -> None:
     password = ensemble.password()
     policy = ensemble.get("networkpolicy", NAME)["spec"]
 
+    check_refused(ensemble.upgrade, "the image is older than the chart")
     # With --reuse-values, the new chart does not even get its own defaults.
     with ensemble.step("upgrading from the previous chart"):
         ensemble.upgrade(f"image.tag={current.tag}")
@@ -41,6 +42,14 @@ def previous_chart(ensemble: Ensemble) -> None:
     check(pod_ids(ensemble) == pods, "no pod has been replaced")
     ensemble.helm("test", NAME)
 
+    ensemble.upgrade("replicaCount=3", r"config.ringkeeper\.sessionPasswords=computed")
+    with ensemble.step("the way back to the previous chart"):
+        ensemble.kubectl("delete", "statefulset", NAME, "--cascade=orphan")
+        ensemble.helm("rollback", NAME, "1", "--wait")
+        ensemble.wait_for_rollout()
+    images = {pod["spec"]["containers"][0]["image"] for pod in ensemble.pods()}
+    check(images == {f"{previous.repository}:{previous.tag}"}, f"every pod has the previous image: {images}")
+
 
 def unsafe_upgrades(ensemble: Ensemble) -> None:
     """Starts a rollout while a member is down, and another with too little memory. Neither may reach a second member."""
@@ -56,14 +65,12 @@ def unsafe_upgrades(ensemble: Ensemble) -> None:
 
 
 def roll_out_while_a_member_is_down(ensemble: Ensemble) -> None:
-    """Freezes the pod that a rollout reaches last. The first one must keep running until that is back."""
+    """Freezes the pod that a rollout reaches last, just before it starts. The first one must keep running until that is back."""
     if ensemble.modes()[0] == "leader":
         ensemble.exec(0, "transfer-leader", "--auth-file=/conf/super.auth", "--to=2")
     pods = pod_ids(ensemble)
     with ensemble.step("a rollout that starts while a member is down"):
         with ensemble.paused(0):
-            wait_until("the member is not ready", lambda: not ensemble.containers()[0]["ready"])
-            wait_until("the leader has dropped it", lambda: "synced_followers 1.0" in all_metrics(ensemble, [1, 2]))
             ensemble.upgrade("config.snapCount=200000", options=("--no-hooks",))
             ensemble.wait_for_log(2, "its stop would cost the quorum")
             time.sleep(HOLD_SECONDS)
@@ -115,6 +122,9 @@ def sidecar(ensemble: Ensemble) -> None:
     options = [*as_options(*base_values(release)), f"--set-json=sidecars={json.dumps([container])}"]
     ensemble.helm("install", NAME, ensemble.chart, "--wait", *options)
     ensemble.wait_until_reachable()
+    server = ensemble.kubectl("exec", f"{NAME}-0", "--", "cat", "/conf/pid").strip()
+    read_password = ["exec", f"{NAME}-0", "--container=sleeper", "--", "cat", f"/proc/{server}/root/super/password"]
+    check_refused(lambda: ensemble.kubectl(*read_password), "Permission denied")
     with ensemble.step("a rolling restart with a sidecar"):
         ensemble.kubectl("rollout", "restart", f"statefulset/{NAME}")
         ensemble.wait_for_rollout()

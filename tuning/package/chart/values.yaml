@@ -202,7 +202,7 @@ podAnnotations: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-# Containers for the members' pods. They share the server's process namespace, so give them another user if they must not read its files.
+# Containers for the members' pods. Their default group id is 65534, which keeps them from reading the server's files.
 initContainers: []
 sidecars: []
 # Further resources. An entry that is a string is a template.

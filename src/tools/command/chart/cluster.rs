@@ -8,6 +8,10 @@ use super::report::Report;
 /// The pause between two checks of a condition that a step waits for.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A member answers a ping every 30 ms by default. If the leader has not heard from it for this long, it must answer
+/// for itself.
+const SILENCE_MAX_MS: f64 = 500.0;
+
 /// The pods of a release, by their members' ids. Every method returns within seconds, even if a pod does not respond.
 pub(super) trait Cluster: Sync {
     /// Returns whether DNS knows the headless Service.
@@ -42,7 +46,7 @@ pub(super) enum Mode {
 pub(super) struct Metrics {
     /// The number of voters in the member's list.
     pub voters: u8,
-    /// At a leader, the other voters that are in sync. New pods follow before they vote.
+    /// At a leader, the other voters that are in sync, and that it has just heard from.
     pub synced_voters: u8,
     /// The memory of the data.
     pub data_bytes: u64,
@@ -59,9 +63,14 @@ impl Metrics {
                 .filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
             numbers.find_map(|text| text.parse::<f64>().ok()).unwrap_or_default()
         };
+        let voters = value("quorum_size") as u8;
+        // New pods follow before they vote, and a silent member counts as a follower until `syncLimit` has passed.
+        let synced = (value("synced_followers") - value("synced_non_voting_followers")) as u8;
+        let is_silent = |id: &u8| value(&format!("member_{id}_last_seen_ms")) > SILENCE_MAX_MS;
+        let silent = (1..=voters).filter(is_silent).count() as u8;
         Metrics {
-            voters: value("quorum_size") as u8,
-            synced_voters: (value("synced_followers") - value("synced_non_voting_followers")) as u8,
+            voters,
+            synced_voters: synced.saturating_sub(silent),
             data_bytes: value("data_memory_bytes") as u64,
             data_limit_bytes: value("data_memory_limit_bytes") as u64,
         }
@@ -96,5 +105,12 @@ mod tests {
             data_limit_bytes: 0,
         };
         assert_eq!(Metrics::from_page(page), expected);
+    }
+
+    /// Regression test: a member stopped two seconds after another had frozen, which cost the quorum.
+    #[test]
+    fn a_silent_follower_is_not_counted() {
+        let page = "quorum_size 3.0\nsynced_followers 2.0\nmember_1_last_seen_ms 2000.0\nmember_3_last_seen_ms 12.0\n";
+        assert_eq!(Metrics::from_page(page).synced_voters, 1);
     }
 }

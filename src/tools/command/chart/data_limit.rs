@@ -5,7 +5,7 @@ use std::path::Path;
 
 use config::auto_limits::{Copies, Limits, Resources};
 
-use super::cluster::{Cluster, ask_all};
+use super::cluster::Metrics;
 use crate::error::CommandError;
 use crate::options::defines::Defines;
 use crate::servers::server::load_and_plan;
@@ -24,15 +24,11 @@ pub(super) fn limit_mib(path: &Path, defines: &Defines) -> Option<u64> {
     Limits::new(&loaded.config, Copies::of(&plan), resources).auto_value(KEY)
 }
 
-/// Compares the new limit with the data of the running members `ids`.
-pub(super) fn check(
-    cluster: &impl Cluster,
-    ids: impl Iterator<Item = u8>,
-    new_limit_mib: u64,
-) -> Result<(), CommandError> {
+/// Compares the new limit with the data of the running members.
+pub(super) fn check(running: &[(u8, Metrics)], new_limit_mib: u64) -> Result<(), CommandError> {
     let new_limit_bytes = new_limit_mib << 20;
     let mut data_bytes = 0;
-    for (_, metrics) in ask_all(ids, |id| cluster.metrics(id)) {
+    for (_, metrics) in running {
         // Ephemeral znodes can exceed a limit, which must not keep a member from restarting with the same one.
         if (1..=new_limit_bytes).contains(&metrics.data_limit_bytes) {
             return Ok(());
@@ -55,25 +51,24 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::chart::fake::{Fake, Pod};
 
     /// Regression test: an upgrade that lowered the memory reached every member, and all creates failed.
     #[test]
     fn only_a_lower_limit_that_the_data_exceeds_is_refused() {
         let with_limit = |limit_mib: u64| {
-            Fake::new(move |id, _| {
-                let mut pod = Pod::follower(3);
-                pod.metrics.data_bytes = 100 << 20;
-                pod.metrics.data_limit_bytes = limit_mib << 20;
-                (id == 2).then_some(pod)
-            })
+            let metrics = Metrics {
+                data_bytes: 100 << 20,
+                data_limit_bytes: limit_mib << 20,
+                ..Metrics::default()
+            };
+            [(2, metrics)]
         };
 
-        let refusal = check(&with_limit(90), 1..=2, 89).unwrap_err().text;
+        let refusal = check(&with_limit(90), 89).unwrap_err().text;
         assert!(refusal.starts_with("the data takes 100 MiB, but the new limit would be 89 MiB"));
-        check(&with_limit(90), 1..=2, 90).unwrap();
-        check(&with_limit(0), 1..=2, 99).unwrap_err();
-        check(&with_limit(0), 1..=2, 100).unwrap();
+        check(&with_limit(90), 90).unwrap();
+        check(&with_limit(0), 99).unwrap_err();
+        check(&with_limit(0), 100).unwrap();
     }
 
     #[test]

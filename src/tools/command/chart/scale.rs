@@ -84,8 +84,8 @@ pub(super) fn check_single_leader(release: &Release, cluster: &impl Cluster) -> 
         return Ok(());
     };
     Err(CommandError::from(format!(
-        "{} and {} lead two ensembles, because some pods have the volumes of an earlier one. Delete the claims and the \
-         pods of the unwanted one at once.",
+        "{} and {} lead two ensembles, because some pods have the volumes of an earlier one. `ringkeeper cli config` in \
+         each pod lists its members. Delete the claims and the pods of the unwanted one at once.",
         release.pod(one),
         release.pod(other)
     )))
@@ -163,7 +163,7 @@ impl<C: Cluster, L: MemberList> Scaling<'_, C, L> {
         let failure = format!("{} does not serve, so {consequence}", self.release.pod(id));
         self.retry(&failure, || match self.cluster.mode(id) {
             Some(_) => Ok(()),
-            None => Err("it is down, or has no leader".into()),
+            None => Err("its log, or `ringkeeper status` in its pod, has the reason".into()),
         })
     }
 

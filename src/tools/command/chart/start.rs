@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use output::outln;
 
-use super::cluster::{Cluster, POLL_INTERVAL, ask_all};
+use super::cluster::{Cluster, Metrics, POLL_INTERVAL, ask_all};
 use super::data_limit;
 use super::release::{Bitnami, Release, Stages};
 use super::volume::Volume;
@@ -40,11 +40,14 @@ pub(super) fn run(arguments: &Arguments, release: &Release, cluster: &impl Clust
     let id = arguments.id;
     if arguments.checks {
         check_stages(release, cluster, id, arguments.stages)?;
+        // A frozen member takes a timeout to fail, so each one is asked only once.
+        let others = release.ids().filter(|other| *other != id);
+        let running = ask_all(others, |other| cluster.metrics(other));
         if let Some(limit_mib) = data_limit::limit_mib(&arguments.config, &arguments.defines) {
-            data_limit::check(cluster, release.ids().filter(|other| *other != id), limit_mib)?;
+            data_limit::check(&running, limit_mib)?;
         }
         if arguments.volume.has_own_data() {
-            await_predecessor(release, cluster, id);
+            await_predecessor(release, cluster, &running, id);
         }
     }
 
@@ -70,10 +73,11 @@ fn check_stages(release: &Release, cluster: &impl Cluster, id: u8, own: Stages) 
 
 /// Makes old volumes that the ensemble does not list start one after the other, because they may be a quorum of an
 /// earlier ensemble. The server exits on another ensemble's data, so the next pod never starts.
-fn await_predecessor(release: &Release, cluster: &impl Cluster, id: u8) {
+fn await_predecessor(release: &Release, cluster: &impl Cluster, running: &[(u8, Metrics)], id: u8) {
     let previous = id.saturating_sub(1);
-    let lists = ask_all(1..previous, |other| cluster.metrics(other));
-    if !lists.iter().any(|(_, metrics)| (1..previous).contains(&metrics.voters)) {
+    let omits_previous =
+        |(other, metrics): &(u8, Metrics)| *other < previous && (1..previous).contains(&metrics.voters);
+    if !running.iter().any(omits_previous) {
         return;
     }
 
@@ -119,16 +123,17 @@ mod tests {
     #[test]
     fn an_unlisted_volume_waits_for_the_previous_pod_even_if_the_first_one_is_down() {
         let cluster = Fake::new(|id, second| (id == 2 || (id == 4 && second >= 7)).then(|| Pod::follower(3)));
-        await_predecessor(&release(5), &cluster, 4);
+        let running = ask_all(1..=3, |id| cluster.metrics(id));
+        await_predecessor(&release(5), &cluster, &running, 4);
         assert_eq!(cluster.elapsed(), Duration::ZERO, "the previous pod is a member");
-        await_predecessor(&release(5), &cluster, 5);
+        await_predecessor(&release(5), &cluster, &running, 5);
         assert_eq!(cluster.elapsed(), Duration::from_secs(7));
     }
 
     #[test]
     fn a_member_starts_at_once_while_no_other_one_runs() {
         let cluster = Fake::new(|_, _| None);
-        await_predecessor(&release(3), &cluster, 3);
+        await_predecessor(&release(3), &cluster, &[], 3);
         assert_eq!(cluster.elapsed(), Duration::ZERO);
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn run(arguments: &Arguments, new: &Release, cluster: &impl Cluster) 
             && old.memory != new.memory
             && let Some(limit_mib) = data_limit::limit_mib(&arguments.config, &Defines::default())
         {
-            data_limit::check(cluster, old.ids(), limit_mib)?;
+            data_limit::check(&ask_all(old.ids(), |id| cluster.metrics(id)), limit_mib)?;
         }
     } else if let Some(count) = arguments.installed_count {
         check_new_chart(count, new)?;
@@ -119,8 +119,10 @@ fn check_takeover(new: &Release, cluster: &impl Cluster) -> Result<(), String> {
 /// Waits while some pods serve and others do not. It is for pods that cannot delay their own stop. An upgrade must also
 /// work while no pod serves, because it may be the repair.
 fn await_members(release: &Release, cluster: &impl Cluster, time_limit: Duration) -> Result<(), String> {
+    // ZooKeeper lacks the readiness check, and a member of ours may have no client port without TLS.
+    let is_down = |id| cluster.mode(id).is_none() && !cluster.is_ready(id);
     loop {
-        let down = ask_all(release.ids(), |id| cluster.mode(id).is_none().then_some(()));
+        let down = ask_all(release.ids(), |id| is_down(id).then_some(()));
         let Some((first, ())) = down.first().filter(|_| down.len() < release.count.into()) else {
             return Ok(());
         };

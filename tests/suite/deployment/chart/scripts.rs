@@ -170,22 +170,13 @@ fn a_volume_keeps_its_kind_of_member_list() {
 /// Regression: the hooks and `helm test` sent the password in plain text.
 #[test]
 #[ignore = "needs other programs"]
-fn the_super_user_logs_in_with_sasl_unless_the_login_file_rules_that_out() {
-    let scheme = |values: &[&str], login_file: Option<&str>| {
+fn the_super_user_logs_in_with_sasl() {
+    for values in [&[][..], &["sasl.existingSecret=logins"]] {
         let pod = Pod::new(values);
         pod.write("super/password", "secret");
-        if let Some(text) = login_file {
-            pod.write("sasl/jaas.conf", text);
-        }
         assert_started(pod.start(&[]));
-        let credentials = pod.read("conf/super.auth");
-        credentials.replace(":super:secret\n", "")
-    };
-
-    assert_eq!(scheme(&[], None), "sasl");
-    let own = ["sasl.existingSecret=logins"];
-    assert_eq!(scheme(&own, Some(r#"Server { M required user_super="x"; };"#)), "sasl");
-    assert_eq!(scheme(&own, Some(r#"Server { M required user_bob="x"; };"#)), "digest");
+        assert_eq!(pod.read("conf/super.auth"), "sasl:super:secret\n");
+    }
 }
 
 #[test]
@@ -234,7 +225,7 @@ fn a_password_from_any_editor_gives_the_same_credentials() {
         assert_started(pod.start(&[]));
         assert_eq!(pod.read("conf/super.auth"), "sasl:super:pä ss\n");
     }
-    for saved in [b"one\ntwo".as_slice(), b"pass ", b"p\xe4ss", b"p\0a\0s\0s\0"] {
+    for saved in [b"one\ntwo".as_slice(), b"pass ", b" pass", b"p\xe4ss", b"p\0a\0s\0s\0"] {
         pod.write("super/password", saved);
         assert_refused(&pod.start(&[]), "must be one line of UTF-8 text");
     }

@@ -80,6 +80,7 @@ fn additions_reach_the_pods_and_the_claims() {
     let pod = &member_pod(&all)["spec"];
     assert_eq!(pod["initContainers"][0]["name"], "prepare");
     assert_eq!(pod["containers"][1]["name"], "agent");
+    assert_eq!(pod["containers"][1]["securityContext"]["runAsGroup"], 65534);
     // Regression: as the first process of its namespace, a sidecar ignored SIGTERM, and kept its pod for a day.
     assert_eq!(pod["shareProcessNamespace"], true);
     // Regression: with a sidecar, a member stopped after five minutes, even at the cost of the quorum.

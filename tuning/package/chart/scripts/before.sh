@@ -5,6 +5,8 @@
 # The hook contains this script. /scripts is what the running release has installed: ours, Bitnami's, or nothing.
 set -euo pipefail
 
+ringkeeper help chart >/dev/null 2>&1 || { echo "error: the image is older than the chart. Set image.tag." >&2 && exit 1; }
+
 installed=()
 if [ -e /scripts/values.sh ]; then
     . /scripts/values.sh

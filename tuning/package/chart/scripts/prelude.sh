@@ -10,7 +10,11 @@ fail() {
     exit 1
 }
 
-chart() { ringkeeper chart --release "$release" "$@"; }
+chart() {
+    ringkeeper help chart >/dev/null 2>&1 ||
+        fail "the image is older than the chart. Set image.tag. Before a rollback to an earlier chart, scale to the count of that revision."
+    ringkeeper chart --release "$release" "$@"
+}
 
 host_of() { echo "$name-$(($1 - 1)).$domain"; }
 

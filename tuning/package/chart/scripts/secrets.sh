@@ -49,9 +49,8 @@ if [ -d /super ]; then
     [ -s /super/password ] || fail "the Secret in superUser.existingSecret needs the key password"
     password=$(read_text /super/password | tr '\0' '\r')
     # The server accepts any digest password, so the commands would silently act as another user.
-    if [[ -z $password || $password = *[$'\r\n']* || $password = *[[:space:]] ]] || ! iconv -f UTF-8 -t UTF-8 <<<"$password" >/dev/null; then
-        fail "the password in superUser.existingSecret must be one line of UTF-8 text that does not end with white space"
+    if [[ -z $password || $password = *[$'\r\n']* || $password =~ ^[[:space:]]|[[:space:]]$ ]] || ! iconv -f UTF-8 -t UTF-8 <<<"$password" >/dev/null; then
+        fail "the password in superUser.existingSecret must be one line of UTF-8 text without white space at either end"
     fi
-    if [ "$has_client_tls" = false ] && grep -qs 'user_super *=' /sasl/jaas.conf; then auth_scheme=sasl; fi
     (umask 077 && printf '%s\n' "$auth_scheme:super:$password" >/conf/super.auth)
 fi

@@ -33,6 +33,18 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 {{- end -}}
 
+{{/*
+The user's containers, with a group id of their own unless they name one. With the server's user and group, they could read its
+files and Secrets through /proc. They keep fsGroup for the volumes that they mount.
+*/}}
+{{- define "ringkeeper.otherContainers" -}}
+{{- $containers := deepCopy (default list .) -}}
+{{- range $containers -}}
+{{- $_ := set . "securityContext" (mergeOverwrite (dict "runAsGroup" 65534) (default dict .securityContext)) -}}
+{{- end -}}
+{{ toYaml $containers }}
+{{- end -}}
+
 {{/* The variable with which a script notices that it runs in another namespace than it was rendered for. */}}
 {{- define "ringkeeper.namespaceVariable" -}}
 - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }

@@ -1,4 +1,6 @@
 {{- $hasOwnLogins := not (empty (include "ringkeeper.hasOwnLogins" .)) -}}
+{{- /* A login file from a Secret lists the super user. Without TLS, a digest would send the password. */ -}}
+{{- $needsSasl := and (ne .Values.sasl.existingSecret "") (eq .Values.tls.client.existingSecret "") -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -15,7 +17,7 @@ data:
     has_client_tls={{ ne .Values.tls.client.existingSecret "" }}
     admin_certificate={{ include "ringkeeper.adminCertificate" . }}
     has_own_logins={{ $hasOwnLogins }}
-    auth_scheme={{ ternary "sasl" "digest" (or .Values.sasl.required (not $hasOwnLogins)) }}
+    auth_scheme={{ ternary "sasl" "digest" (or .Values.sasl.required (not $hasOwnLogins) $needsSasl) }}
     is_restoring={{ not (empty (include "ringkeeper.isRestoring" .)) }}
     release={{ include "ringkeeper.release" . | squote }}
   {{- if include "ringkeeper.migration" . }}

@@ -79,7 +79,7 @@ spec:
       # The first process of a namespace ignores SIGTERM unless it handles it. A sidecar would then use all of that period.
       shareProcessNamespace: true
       {{- end }}
-      {{- with concat (default list .Values.initContainers) (include "ringkeeper.restoreInitContainers" . | fromYamlArray) }}
+      {{- with concat (include "ringkeeper.otherContainers" .Values.initContainers | fromYamlArray) (include "ringkeeper.restoreInitContainers" . | fromYamlArray) }}
       initContainers: {{- toYaml . | nindent 8 }}
       {{- end }}
       containers:
@@ -177,7 +177,7 @@ spec:
             {{- with include "ringkeeper.secretMounts" . }}{{ trim . | nindent 12 }}{{ end }}
             {{- with include "ringkeeper.restoreMounts" . }}{{ trim . | nindent 12 }}{{ end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
-        {{- with .Values.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with .Values.sidecars }}{{ include "ringkeeper.otherContainers" . | nindent 8 }}{{ end }}
       volumes:
         {{- if $hasScript }}
         # It has keys and passwords.
