@@ -123,8 +123,8 @@ def sidecar(ensemble: Ensemble) -> None:
     ensemble.helm("install", NAME, ensemble.chart, "--wait", *options)
     ensemble.wait_until_reachable()
     server = ensemble.kubectl("exec", f"{NAME}-0", "--", "cat", "/conf/pid").strip()
-    read_password = ["exec", f"{NAME}-0", "--container=sleeper", "--", "cat", f"/proc/{server}/root/super/password"]
-    check_refused(lambda: ensemble.kubectl(*read_password), "Permission denied")
+    list_files = ["exec", f"{NAME}-0", "--container=sleeper", "--", "ls", f"/proc/{server}/root"]
+    check_refused(lambda: ensemble.kubectl(*list_files), "Permission denied")
     with ensemble.step("a rolling restart with a sidecar"):
         ensemble.kubectl("rollout", "restart", f"statefulset/{NAME}")
         ensemble.wait_for_rollout()
