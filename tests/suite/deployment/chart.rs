@@ -320,7 +320,7 @@ fn mistakes_are_refused_with_the_reason() {
 #[ignore = "needs other programs"]
 fn openshift_assigns_the_ids() {
     let rendered = |options: &[&str]| template(&ALL_FEATURES, options).expect_success("helm template").stdout;
-    for field in ["runAsUser:", "runAsGroup:", "fsGroup:"] {
+    for field in ["runAsUser:", "runAsGroup:", "fsGroup:", "shareProcessNamespace:"] {
         assert_contains(&rendered(&[]), field);
         assert_lacks(&rendered(&["--api-versions=security.openshift.io/v1"]), field);
     }

@@ -35,7 +35,7 @@ scaling:
 memberChecks:
   enabled: true
   # After this time, a terminating member stops even if that costs the quorum. It is part of the pod's grace period, so a
-  # sidecar that catches SIGTERM and keeps running delays every stop of its pod by this time.
+  # sidecar that keeps running after SIGTERM delays every stop of its pod by this time.
   quorumWaitSeconds: 86400
 
 # Settings of zoo.cfg, such as `maxClientCnxns: 200`. A change restarts the members one at a time.

@@ -33,14 +33,21 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 {{- end -}}
 
+{{/* Whether a member's containers share their process namespace. OpenShift gives them the same ids, so they must not there. */}}
+{{- define "ringkeeper.sharesProcesses" -}}
+{{- if and (include "ringkeeper.hasMemberChecks" .) (not (.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}true{{ end -}}
+{{- end -}}
+
 {{/*
-The user's containers, with a group id of their own unless they name one. With the server's user and group, they could read its
-files and Secrets through /proc. They keep fsGroup for the volumes that they mount.
+The user's containers under the value `key` of `root`. With the server's user and group, they could read its files and Secrets
+through /proc, so they get another group unless they name one. They keep fsGroup for the volumes that they mount.
 */}}
 {{- define "ringkeeper.otherContainers" -}}
-{{- $containers := deepCopy (default list .) -}}
+{{- $containers := get .root.Values .key | default list | deepCopy -}}
+{{- if include "ringkeeper.sharesProcesses" .root -}}
 {{- range $containers -}}
 {{- $_ := set . "securityContext" (mergeOverwrite (dict "runAsGroup" 65534) (default dict .securityContext)) -}}
+{{- end -}}
 {{- end -}}
 {{ toYaml $containers }}
 {{- end -}}

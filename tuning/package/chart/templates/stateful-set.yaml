@@ -75,11 +75,11 @@ spec:
       {{- include "ringkeeper.podFields" . | nindent 6 }}
       # Includes preStop. A graceful shutdown completes in-flight requests and transfers leadership.
       terminationGracePeriodSeconds: {{ add $waitSeconds $stopSeconds }}
-      {{- if $hasChecks }}
+      {{- if include "ringkeeper.sharesProcesses" . }}
       # The first process of a namespace ignores SIGTERM unless it handles it. A sidecar would then use all of that period.
       shareProcessNamespace: true
       {{- end }}
-      {{- with concat (include "ringkeeper.otherContainers" .Values.initContainers | fromYamlArray) (include "ringkeeper.restoreInitContainers" . | fromYamlArray) }}
+      {{- with concat (include "ringkeeper.otherContainers" (dict "root" . "key" "initContainers") | fromYamlArray) (include "ringkeeper.restoreInitContainers" . | fromYamlArray) }}
       initContainers: {{- toYaml . | nindent 8 }}
       {{- end }}
       containers:
@@ -177,7 +177,7 @@ spec:
             {{- with include "ringkeeper.secretMounts" . }}{{ trim . | nindent 12 }}{{ end }}
             {{- with include "ringkeeper.restoreMounts" . }}{{ trim . | nindent 12 }}{{ end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
-        {{- with .Values.sidecars }}{{ include "ringkeeper.otherContainers" . | nindent 8 }}{{ end }}
+        {{- if .Values.sidecars }}{{ include "ringkeeper.otherContainers" (dict "root" . "key" "sidecars") | nindent 8 }}{{ end }}
       volumes:
         {{- if $hasScript }}
         # It has keys and passwords.
