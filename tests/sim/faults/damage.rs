@@ -26,8 +26,8 @@ const TAIL_SEGMENTS: usize = 2;
 /// In one of this many cases, damage hits the selected byte even if that byte is padding.
 const ANY_BYTE_PERIOD: u32 = 5;
 
-/// The bits that are inverted in a damaged byte.
-const FLIPPED_BITS: u8 = 0x55;
+/// What is added to a damaged byte. With inverted bits instead, a second fault in the same byte would repair it.
+const BYTE_ERROR: u8 = 0x55;
 
 /// A kind of damage.
 ///
@@ -320,7 +320,7 @@ fn flip_at(disk: &MemDisk, byte: Option<(PathBuf, usize)>) -> Vec<PathBuf> {
 }
 
 fn flip(disk: &MemDisk, path: &Path, offset: usize) {
-    disk.corrupt(path, |bytes| bytes[offset] ^= FLIPPED_BITS);
+    disk.corrupt(path, |bytes| bytes[offset] = bytes[offset].wrapping_add(BYTE_ERROR));
 }
 
 fn shorten(disk: &MemDisk, path: Option<PathBuf>, new_len: impl Fn(usize) -> usize) -> Vec<PathBuf> {
@@ -506,4 +506,24 @@ fn files_named(disk: &MemDisk, stem: &str) -> Vec<PathBuf> {
     let mut paths = disk.paths();
     paths.retain(|path| path.file_stem() == Some(stem.as_ref()) && is_in_use(path));
     paths
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: two faults hit the same byte of a snapshot. It was then intact, but the checks took it for damaged.
+    #[test]
+    fn a_second_fault_does_not_repair_a_byte() {
+        let disk = MemDisk::new();
+        let path = Path::new("/data/snapshot");
+        block_on(disk.create_dir(Path::new("/data"))).unwrap();
+        block_on(disk.open(path, OpenMode::Fresh, Strategy::Buffered)).unwrap();
+        disk.corrupt(path, |bytes| *bytes = vec![7]);
+
+        for _ in 0..2 {
+            flip(&disk, path, 0);
+            assert_ne!(disk.bytes(path), Some(vec![7]));
+        }
+    }
 }
