@@ -241,8 +241,8 @@ impl<D: Disk> Log<D> {
     /// Opens the log in `options.dir`, or creates one, and passes every record above `from_seq` to `visit`, in order.
     ///
     /// The caller must hold the directory's lock. `progress` is called periodically with the bytes read and the total
-    /// bytes to read. The last batch is written again and synced before this returns, because it may have been in the
-    /// page cache only.
+    /// bytes to read. The last batch of an existing log is written again and synced before this returns, because it may
+    /// have been in the page cache only.
     ///
     /// # Errors
     /// If the log cannot be read or created. Nothing was changed on disk, except that a torn tail and leftovers of an
@@ -298,7 +298,7 @@ async fn open<D: Disk>(
     }
 
     let end = scan.end.take().expect("a log was found or made");
-    let mut state = make_writable(disk, options, end, scan.segments).await?;
+    let mut state = make_writable(disk, options, end, scan.segments, &scan.recovered).await?;
     state.landmarks = scan.landmarks;
     Ok((state, scan.recovered))
 }

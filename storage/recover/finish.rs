@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use probe::Probe;
 
-use super::End;
+use super::{End, Recovered};
 use crate::disk::{
     BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, ignore_not_found, never_stop, rewrite, write_padded,
     write_zeros,
@@ -60,11 +60,15 @@ pub(crate) async fn create<D: Disk>(
 
 /// Prepares the log for appending: wipes the torn tail, makes the last batches durable, adopts the next segment if it
 /// exists, and removes the leftovers of a crash.
+///
+/// A log that `recovered` reports as created is durable already, and is not synced again. A running server also creates
+/// logs, and must be able to give one up after any error, which it may not do after a failed sync of a log.
 pub(super) async fn make_writable<D: Disk>(
     disk: &D,
     options: &LogOptions,
     end: End,
     segments: VecDeque<SegmentInfo>,
+    recovered: &Recovered,
 ) -> Result<State<D::File>, OpenError> {
     let Header {
         segment_id,
@@ -77,7 +81,10 @@ pub(super) async fn make_writable<D: Disk>(
         .await
         .map_err(OpenError::io("open", &path))?;
 
-    let tail = make_end_durable(&file, &path, &end).await?;
+    let tail = partial_block(&end);
+    if !recovered.created {
+        make_end_durable(&file, &path, &end, &tail).await?;
+    }
 
     let Adopted { next, spares } = clean_directory(disk, options, &segments, end.closed).await?;
     let active = Active {
@@ -94,27 +101,29 @@ pub(super) async fn make_writable<D: Disk>(
     Ok(state)
 }
 
-/// Rewrites the last batches, wipes the torn tail after them, and syncs the segment. Returns the bytes of the last, partial
-/// block, which the next batch shares.
-async fn make_end_durable<F: DiskFile>(file: &F, path: &Path, end: &End) -> Result<Vec<u8>, OpenError> {
+/// Returns the bytes of the log's last, partial block, which the next batch shares.
+fn partial_block(end: &End) -> Vec<u8> {
     let tail_at = (block_down(end.cursor.offset) - end.last_write_at) as usize;
     let tail_end = (end.cursor.offset - end.last_write_at) as usize;
-    let tail = end.last_write[tail_at..tail_end].to_vec();
+    end.last_write[tail_at..tail_end].to_vec()
+}
+
+/// Rewrites the last batches, wipes the torn tail after them, and syncs the segment. `tail` is the [`partial_block`].
+async fn make_end_durable<F: DiskFile>(file: &F, path: &Path, end: &End, tail: &[u8]) -> Result<(), OpenError> {
     rewrite(file, &end.last_write, end.last_write_at)
         .await
         .map_err(OpenError::io("rewrite the last batch of", path))?;
 
     if let Some(torn_end) = end.torn_end {
         Probe::TornTailWiped.reach();
-        wipe(file, &tail, end.cursor.offset, torn_end)
+        wipe(file, tail, end.cursor.offset, torn_end)
             .await
             .map_err(OpenError::io("wipe the torn tail of", path))?;
     }
 
     // Sync even if there was no torn tail, because the previous process may have wiped one and exited before it synced
     // the wipe.
-    file.sync().await.map_err(OpenError::io("sync", path))?;
-    Ok(tail)
+    file.sync().await.map_err(OpenError::io("sync", path))
 }
 
 /// Writes zeros from `offset` to the end of the block that holds `end`. `tail` holds the bytes from the start of the

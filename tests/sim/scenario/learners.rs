@@ -5,6 +5,7 @@ mod spooling;
 use super::ensemble::{Settings, SimEnsemble};
 use super::request::{ANY_VERSION, PERSISTENT};
 use super::{Seed, for_seeds};
+use sim::disk::{Calls, FileKind};
 use sim::faults::Fault;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
@@ -215,5 +216,23 @@ fn a_leader_repeats_its_abandoned_snapshot_if_the_transfer_breaks_at_once() {
 
         assert_has_snapshot(&ensemble, leader, last_zxid);
         ensemble.assert_logged(leader, "abandoned a snapshot to send one to a learner");
+    });
+}
+
+/// Regression: the learner synced the empty log after the snapshot once more. If that failed, it only logged the error.
+#[test]
+fn a_learner_exits_if_the_log_of_its_new_state_cannot_be_synced() {
+    for_seeds(2, |seed| {
+        let (mut ensemble, leader) = start(seed);
+        leave_behind(&mut ensemble, leader, OBSERVER);
+        begin_transfer(&mut ensemble, OBSERVER, SEGMENT_KIB);
+        ensemble.inject(Fault::FailingCall {
+            node: OBSERVER,
+            calls: Calls::Syncs(FileKind::Segment),
+        });
+
+        ensemble.create(leader, "/later", b"");
+        let exit = ensemble.wait_for_exit(OBSERVER);
+        assert!(exit.contains("a failed sync cannot be retried"), "{exit}");
     });
 }
