@@ -16,6 +16,7 @@
 mod batch;
 mod handshake;
 mod polling;
+mod read_ahead;
 mod socket_memory;
 mod tls_stream;
 
@@ -37,6 +38,7 @@ use rustix::{
 };
 
 pub use handshake::Handshakes;
+use read_ahead::ReadAhead;
 use rustls::pki_types::CertificateDer;
 use socket_memory::SocketMemory;
 use tls_stream::TlsStream;
@@ -81,6 +83,8 @@ pub struct Connection {
     /// Set after the TLS handshake.
     tls: OnceCell<Box<TlsStream>>,
     socket_memory: SocketMemory,
+    /// Set while bytes, or the end of the stream, have been read ahead.
+    read_ahead: RefCell<Option<Box<ReadAhead>>>,
     peer: SocketAddr,
     /// Whether the last receive filled its buffer. If so, more data is probably waiting, and the next receive first
     /// yields so that this connection cannot starve the others.
@@ -111,6 +115,7 @@ impl Connection {
             outbox: RefCell::new(ReplyBuffer::new(pool)),
             tls: OnceCell::new(),
             socket_memory: SocketMemory::default(),
+            read_ahead: RefCell::default(),
             peer,
             last_receive_was_full: Cell::new(false),
             is_flushing: Cell::new(false),
@@ -194,6 +199,15 @@ impl Connection {
 
     /// Like [`receive`](Self::receive), but the caller must let other tasks run between calls that succeed.
     pub fn poll_receive(&self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
+        if self.read_ahead.borrow().is_some() {
+            return Poll::Ready(Ok(self.receive_read_ahead(inbox)));
+        }
+        self.poll_stream(cx, inbox)
+    }
+
+    /// Receives the bytes that follow those which were read ahead.
+    #[inline]
+    fn poll_stream(&self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
         let Some(tls) = self.tls.get() else {
             return self.poll_socket(cx, inbox);
         };
@@ -317,6 +331,7 @@ impl Connection {
             let _ = self.stream.reset_on_drop();
         }
         self.close();
+        self.read_ahead.take();
         self.outbox.borrow_mut().clear();
         if let Some(tls) = self.tls.get() {
             tls.clear();

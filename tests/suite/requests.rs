@@ -1,5 +1,6 @@
 //! How a server answers its clients: the protocol, the comparison with ZooKeeper, and the limits that hold under load.
 
+mod blocked_senders;
 mod budget;
 mod data_limit;
 mod defects;

@@ -281,6 +281,8 @@ probes! {
     ReadingPausedByRequestLimit,
     /// A frontend stops reading a connection's writes, because the log is behind.
     ReadingPausedByLog,
+    /// A frontend receives the requests of a paused connection, because its client does not read.
+    RequestsReadAhead,
     /// A frontend rejects a connection, because a connection limit is reached.
     ConnectionLimitRejectsClient,
     /// A frontend cannot resume a proxy's session, because its results do not reach back far enough.

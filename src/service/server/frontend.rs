@@ -95,6 +95,8 @@ pub enum ReaderAction {
     Receive,
     /// Reading is paused. Wait for the notification that [`Frontend::connect`] has returned.
     Wait,
+    /// Wait in the same way, or until more bytes have been received. Keep those for after the pause.
+    ReadAhead,
     /// A slice of work is used up. Let other tasks run, then continue without receiving.
     Yield,
     /// Send the remaining replies, then close.
@@ -320,6 +322,7 @@ impl Frontend {
             .touch_paused(&mut self.conns, &self.context, now);
 
         self.output.account_for_sent(&mut self.conns, &mut self.budget);
+        self.intake.backpressure.wake_to_read_ahead(&self.conns, &self.budget);
         eviction::close_abandoned(self.output.sending(), &mut self.conns, now);
         self.evict(|evictor, conns| evictor.evict_stalled(conns, now));
     }

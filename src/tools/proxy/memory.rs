@@ -122,6 +122,12 @@ impl Memory {
         self.large_bytes - large_part(own_bytes) < limit_bytes / 8 * ADMISSION_EIGHTHS
     }
 
+    /// Returns whether a client that has read `ahead_bytes` ahead may read more: until that is as much as is still free.
+    /// Reading ahead therefore evicts no client, and leaves room for the next.
+    pub(crate) fn has_room_to_read_ahead(&self, ahead_bytes: usize, limit_bytes: usize) -> bool {
+        self.total_bytes + ahead_bytes < limit_bytes / 8 * EVICTION_EIGHTHS
+    }
+
     /// Returns whether clients must wait until evicted ones have freed their memory.
     pub(crate) fn is_exhausted(&self, limit_bytes: usize) -> bool {
         self.evicted_bytes > 0 && self.total_bytes > limit_bytes / 8 * HELD_EIGHTHS_MAX

@@ -2,7 +2,7 @@
 //!
 //! The relay works in *rounds*. Each round receives once from the client and the member, gives every complete frame to
 //! the session, and sends once to each of them. One side is not read while much of its data is still waiting to be sent
-//! to the other.
+//! to the other. The exception is a client whose replies wait for it: it may read nothing until its send has ended.
 //!
 //! Invariant: an idle client has no buffer and no timer.
 //!
@@ -222,6 +222,7 @@ impl Relay {
         is_busy |= self.admit_large_frame(now);
         is_busy |= self.send_to_member(cx);
         is_busy |= self.send_to_client(cx, now);
+        is_busy |= self.read_ahead(cx);
 
         if self.session.close_reason().is_some() {
             return Err(End::SessionClosed);
@@ -332,6 +333,7 @@ impl Relay {
             bytes += request.held_bytes();
         }
         bytes += self.from_client.held_bytes() + self.from_member.held_bytes();
+        bytes += self.sockets.client.read_ahead_bytes();
         bytes += self.session.unanswered_bytes();
 
         let held_bytes = memory::counted(bytes);

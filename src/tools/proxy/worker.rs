@@ -218,6 +218,12 @@ impl Worker {
         self.memory.borrow().has_room(own_bytes, self.buffer_bytes_max())
     }
 
+    /// Returns whether a client that has read `ahead_bytes` ahead may read more.
+    pub(crate) fn has_room_to_read_ahead(&self, ahead_bytes: usize) -> bool {
+        let memory = self.memory.borrow();
+        memory.has_room_to_read_ahead(ahead_bytes, self.buffer_bytes_max())
+    }
+
     /// Returns whether clients must wait until evicted ones have freed their memory.
     pub(crate) fn is_out_of_memory(&self) -> bool {
         self.memory.borrow().is_exhausted(self.buffer_bytes_max())

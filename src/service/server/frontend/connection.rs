@@ -223,6 +223,10 @@ impl Conn {
 
     /// Sends the rest of the outbox in a separate task, which then wakes whatever has waited for that.
     pub(crate) fn flush_rest(&self, wakeups: &Rc<Wakeups>) {
+        if self.pause.waits_for_own_backlog() && !self.pause.reads_ahead() {
+            // The pause now depends on the client, so the reader may have to read ahead.
+            self.reader.notify();
+        }
         let id = self.id;
         let reader = Rc::clone(&self.reader);
         let wakeups = Rc::clone(wakeups);

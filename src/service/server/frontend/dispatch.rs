@@ -117,7 +117,7 @@ impl Dispatcher<'_> {
             conn, context, budget, ..
         } = &mut self.client;
         self.intake.backpressure.end_pass(pass, conn, inbox, context);
-        if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
+        if matches!(next, ReaderAction::Wait | ReaderAction::ReadAhead | ReaderAction::Yield) {
             budget.keep_received(conn, inbox.bytes().len(), pass.is_served);
             // A long multiRead may have enlarged the receive buffer. The memory budget counts only the copy of that
             // request, not the buffer's spare capacity, so a buffer of more than two maximal frames is shrunk here.
@@ -207,9 +207,19 @@ impl Dispatcher<'_> {
     }
 
     fn pause(&mut self, cause: PauseCause, pass: ReadPass) -> ReaderAction {
-        let Responder { conn, metrics, now, .. } = &mut self.client;
-        self.intake.backpressure.pause(conn, cause, pass, metrics, *now);
-        ReaderAction::Wait
+        let Responder {
+            conn,
+            budget,
+            metrics,
+            now,
+            ..
+        } = &mut self.client;
+        self.intake.backpressure.pause(conn, cause, pass, budget, metrics, *now);
+        if conn.pause().reads_ahead() {
+            ReaderAction::ReadAhead
+        } else {
+            ReaderAction::Wait
+        }
     }
 
     /// Closes a connection that starts with the bytes `first` instead of a ConnectRequest.

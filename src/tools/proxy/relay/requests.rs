@@ -35,6 +35,15 @@ impl Relay {
         true
     }
 
+    /// Receives once from a client whose frames wait until it reads its replies. Returns whether bytes have arrived.
+    pub(super) fn read_ahead(&self, cx: &mut Context<'_>) -> bool {
+        let Sockets { worker, client, .. } = &self.sockets;
+        let waits_for_client = self.is_inbox_full() && self.stalled_since.is_some();
+        waits_for_client
+            && worker.has_room_to_read_ahead(client.read_ahead_bytes())
+            && client.poll_read_ahead(cx, &self.from_client).is_ready()
+    }
+
     /// Offers the client's complete frames to the session, until one must wait. Returns whether it has taken any.
     pub(super) fn offer_requests(&mut self, now: Millis) -> bool {
         let mut has_taken = false;

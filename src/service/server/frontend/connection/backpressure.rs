@@ -10,6 +10,9 @@
 //! outstanding request may send a single request ahead of the queue, so that clients which do not pipeline are not
 //! delayed by those that do.
 //!
+//! A connection that waits for its client to read is *read ahead*: its bytes are received, and handled after the pause.
+//! That client may be blocked in a send, and read nothing until the send has ended.
+//!
 //! Invariant: the queues are fair. A connection that arrives while others wait goes to the back, and one that is woken
 //! but cannot proceed keeps its position. Only sleeping connections are queued, each in at most one position. A session
 //! does not expire because its connection is paused.
@@ -33,7 +36,7 @@ use super::{Conn, Phase};
 use crate::frontend::context::Context;
 use crate::mailbox::messages::ConnId;
 
-/// Unsent reply bytes above which a client's requests are no longer read, and its replies no longer built.
+/// Unsent reply bytes above which a client's requests are no longer handled, and its replies no longer built.
 pub(crate) const OUTBOX_HIGH_BYTES: usize = 1 << 20;
 /// The number of unbuilt replies from which a client's requests are no longer read.
 const UNBUILT_HIGH: usize = 1024;
@@ -101,6 +104,7 @@ enum Admission {
 struct Place {
     cause: PauseCause,
     position: WaitPosition,
+    reads_ahead: bool,
 }
 
 /// The backpressure state of one connection.
@@ -141,6 +145,11 @@ impl Pause {
     #[inline]
     pub(crate) fn waits_for_memory(&self) -> bool {
         self.cause() == Some(PauseCause::Memory)
+    }
+
+    /// Returns whether the connection is paused, but still receives.
+    pub(crate) fn reads_ahead(&self) -> bool {
+        self.place.is_some_and(|place| place.reads_ahead)
     }
 
     fn cause(&self) -> Option<PauseCause> {
@@ -199,7 +208,7 @@ impl Backpressure {
         let outstanding = conn.pipeline().backlog().requests;
         let pause = &mut conn.pause;
         let place = pause.place.take();
-        if let Some(Place { cause, position }) = place {
+        if let Some(Place { cause, position, .. }) = place {
             self.queue_mut(cause).remove(&position);
         }
 
@@ -279,6 +288,7 @@ impl Backpressure {
         conn: &mut Conn,
         cause: PauseCause,
         pass: ReadPass,
+        budget: &MemoryBudget,
         metrics: &mut Metrics,
         now: Now,
     ) {
@@ -286,7 +296,12 @@ impl Backpressure {
         let position = pass.position.unwrap_or(self.last_position);
         self.queue_mut(cause).insert(position, conn.id());
         assert!(conn.pause.place.is_none(), "a connection has at most one position");
-        conn.pause.place = Some(Place { cause, position });
+        let reads_ahead = should_read_ahead(conn, cause, budget);
+        conn.pause.place = Some(Place {
+            cause,
+            position,
+            reads_ahead,
+        });
 
         if cause != PauseCause::OwnBacklog {
             Probe::ReadingPausedByRequestLimit.reach_if(cause == PauseCause::Limit);
@@ -352,13 +367,23 @@ impl Backpressure {
         }
     }
 
+    /// Wakes the connections that had no room to read ahead, and have it now.
+    pub(crate) fn wake_to_read_ahead(&self, conns: &ConnTable, budget: &MemoryBudget) {
+        let cause = PauseCause::OwnBacklog;
+        for conn in self.queue(cause).values().filter_map(|id| conns.peek(*id)) {
+            if !conn.pause.reads_ahead() && should_read_ahead(conn, cause, budget) {
+                conn.wake_reader();
+            }
+        }
+    }
+
     /// Asserts that the queues and the reservations match what the connections have recorded.
     pub(crate) fn check(&self, conns: &ConnTable) {
         let mut queued = 0;
         let mut woken = 0;
         let mut reserved = 0;
         for conn in conns.iter() {
-            if let Some(Place { cause, position }) = conn.pause.place
+            if let Some(Place { cause, position, .. }) = conn.pause.place
                 && self.queue(cause).get(&position) == Some(&conn.id())
             {
                 queued += 1;
@@ -493,6 +518,12 @@ fn has_full_backlog(conn: &Conn, budget: &MemoryBudget) -> bool {
     has_many_views
         || conn.is_reply_blocked()
         || budget.must_pause_at(pending_bytes + conn.pipeline().backlog().held_bytes)
+}
+
+/// Returns whether a connection that is paused for `cause` keeps receiving. Other pauses end without the client's help.
+fn should_read_ahead(conn: &Conn, cause: PauseCause, budget: &MemoryBudget) -> bool {
+    let waits_for_client = cause == PauseCause::OwnBacklog && conn.link().pending_bytes() > 0;
+    waits_for_client && budget.has_room_to_read_ahead(conn)
 }
 
 /// Returns whether writes must wait: because the log is behind, or because too many are still on their way to it.

@@ -263,6 +263,13 @@ impl MemoryBudget {
         !self.is_short || (has_own_room && self.is_below(FULL_PARTS))
     }
 
+    /// Returns whether a paused connection may read further ahead: until it holds as much as is still free.
+    ///
+    /// Clients that flood the server without reading therefore never make memory short, and leave room for the next.
+    pub(crate) fn has_room_to_read_ahead(&self, conn: &Conn) -> bool {
+        self.held_by_all() + conn.link.read_ahead_bytes() < self.short_bytes()
+    }
+
     /// Returns the memory that a connection may use without waiting.
     pub(crate) fn allowance_bytes(&self) -> usize {
         let is_crowded = self.held_by_all() > self.limit_bytes / PARTS * CROWDED_PARTS;
@@ -431,6 +438,7 @@ impl MemoryBudget {
         let socket_bytes = conn.link.socket_bytes();
         let other_bytes = request_bytes
             + socket_bytes
+            + conn.link.read_ahead_bytes()
             + conn.pipeline().backlog().held_bytes
             + conn.unbuilt().map_or(0, UnbuiltReplies::reply_bytes)
             + conn.restoration().held_bytes();
@@ -470,7 +478,13 @@ impl MemoryBudget {
                 .change_held(self.published_bytes, self.held_bytes);
             self.published_bytes = self.held_bytes;
         }
-        self.is_short = self.held_by_all() + self.doomed_bytes() > slice_len(self.limit_bytes / PARTS * SHORT_PARTS);
+        self.is_short = self.held_by_all() + self.doomed_bytes() > self.short_bytes();
+    }
+
+    /// Returns the usage above which memory is short.
+    #[inline]
+    fn short_bytes(&self) -> usize {
+        slice_len(self.limit_bytes / PARTS * SHORT_PARTS)
     }
 
     /// Returns the length of the lent values while writes replace such values before they are sent, and otherwise 0.

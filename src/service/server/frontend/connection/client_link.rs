@@ -32,6 +32,11 @@ pub trait ClientLink {
         0
     }
 
+    /// Returns the memory of the requests that the reader has received ahead, and has not passed on yet.
+    fn read_ahead_bytes(&self) -> usize {
+        0
+    }
+
     /// Brings [`socket_bytes`](Self::socket_bytes) up to date.
     fn measure_socket(&self) {}
 
@@ -89,6 +94,10 @@ impl ClientLink for Connection {
 
     fn socket_bytes(&self) -> usize {
         self.socket_bytes()
+    }
+
+    fn read_ahead_bytes(&self) -> usize {
+        self.read_ahead_bytes()
     }
 
     fn measure_socket(&self) {

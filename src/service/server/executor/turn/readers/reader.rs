@@ -1,7 +1,7 @@
 //! The receiving side of one client connection, and what it waits for.
 //!
 //! Invariant: a reader receives only when the frontend has asked for more bytes, and only once until it is served
-//! again. The unread requests of a paused client therefore stay in its socket.
+//! again. The unread requests of a paused client therefore stay in its socket, unless they are read ahead.
 
 use std::io;
 use std::pin::pin;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
+use probe::Probe;
 use runtime::clock::Now;
 use runtime::notify::Notify;
 
@@ -99,9 +100,16 @@ impl Reader {
                     Readiness::Busy
                 }
             },
-            ReaderAction::Wait => match pin!(self.resume.wait()).poll(context) {
+            ReaderAction::Wait | ReaderAction::ReadAhead if pin!(self.resume.wait()).poll(context).is_ready() => {
+                Readiness::Resumed
+            }
+            ReaderAction::Wait => return Readiness::Waiting,
+            ReaderAction::ReadAhead => match self.connection.poll_read_ahead(context, &self.inbox) {
                 Poll::Pending => return Readiness::Waiting,
-                Poll::Ready(()) => Readiness::Resumed,
+                Poll::Ready(()) => {
+                    Probe::RequestsReadAhead.reach();
+                    Readiness::Busy
+                }
             },
             ReaderAction::Yield => Readiness::Busy,
             ReaderAction::Finish | ReaderAction::Close => return Readiness::Ended,
