@@ -5,13 +5,15 @@ mod listings;
 mod readme;
 mod tutorial;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use support::command::{kill, run, without_host_env};
 use support::ensemble::LIMIT;
 use support::four_letter::ask;
+use support::server::free_address;
 use support::wait::until;
 use tempfile::TempDir;
 
@@ -171,6 +173,39 @@ fn one_member_serves_next_to_a_taken_port_and_every_signal_cleans_up() {
         assert!(dev.wait().success(), "{}", dev.output());
         dev.assert_nothing_is_left();
     }
+}
+
+/// Regression: each released its ports before its members listened, so several chose the same ones, and one failed.
+#[test]
+fn ensembles_that_start_together_all_serve() {
+    let port = free_address().port().to_string();
+    let mut devs = [(); 4].map(|()| Dev::spawn(&["--members", "1", "--port", &port]));
+
+    let mut addresses = BTreeSet::new();
+    for dev in &mut devs {
+        dev.wait_for("RINGKEEPER_CONNECT=");
+        addresses.insert(dev.rows().remove(0).clients);
+    }
+    assert_eq!(addresses.len(), devs.len(), "{addresses:?}");
+    assert!(addresses.contains(&format!("127.0.0.1:{port}")), "{addresses:?}");
+}
+
+/// A member that is down does not listen, like one that is still starting. Another `dev` used to take its port.
+#[test]
+fn a_port_stays_reserved_while_its_member_does_not_listen() {
+    let mut first = Dev::start(&["--members", "1", "--port", &free_address().port().to_string()]);
+    let member = first.rows().remove(0);
+    let address: SocketAddr = member.clients.parse().expect("the text is an address");
+    signal("KILL", &member.pid);
+    first.wait_for("member 1 has exited");
+
+    let second = Dev::start(&["--members", "1", "--port", &address.port().to_string()]);
+    assert_ne!(second.rows()[0].clients, member.clients);
+
+    first.signal("USR1");
+    until("the member serves again", || {
+        ask(address, "mntr").is_ok_and(|metrics| metrics.contains("zk_server_state\tleader"))
+    });
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 mod error;
 mod member;
+mod ports;
 mod setup;
 
 use std::process::ExitCode;
@@ -25,8 +26,8 @@ use setup::Setup;
 const MEMBERS_MAX: i64 = 9;
 /// How long the members may take until they all serve.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of attempts to start the ensemble. An attempt can fail because another program takes a chosen
-/// port before a member listens on it.
+/// The maximum number of attempts to start the ensemble. An attempt can fail because a program other than `dev` asks
+/// for a reserved port by its number, before a member listens on it.
 const ATTEMPTS_MAX: u32 = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STOP_SIGNALS: [i32; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];

@@ -10,7 +10,8 @@ use client::four_letter::send_command;
 use runtime::task_limit::explain_limit;
 
 use super::error::DevError;
-use super::setup::{CONFIG_FILE, MemberSetup, Ports};
+use super::ports::Ports;
+use super::setup::{CONFIG_FILE, MemberSetup};
 use crate::job::sys::kill_on_parent_exit;
 use crate::options::credentials::without_credentials;
 
