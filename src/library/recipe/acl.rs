@@ -64,7 +64,10 @@ pub(crate) async fn protectors_below(client: &Client, parents: &[String]) -> Res
 }
 
 /// Returns the handle with which to create the missing root of a recipe.
-pub(crate) async fn creator_of_root(client: &Client, root: &str) -> Result<Client, ClientError> {
+///
+/// # Errors
+/// If the ACL of the nearest ancestor cannot be read or copied.
+pub async fn creator_of_root(client: &Client, root: &str) -> Result<Client, ClientError> {
     let protector = protector_of(client, root).await?;
     Ok(protector.unwrap_or_else(|| client.clone()))
 }

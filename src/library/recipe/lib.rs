@@ -43,6 +43,8 @@ pub mod stripes;
 pub mod topic;
 pub mod view;
 
+#[doc(hidden)]
+pub use acl::creator_of_root;
 pub use cache::Cache;
 pub use client;
 pub use election::Election;

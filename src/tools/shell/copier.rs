@@ -4,13 +4,13 @@
 //! the [ACLs of protected parents](crate::staged_acl).
 
 use client::path::parent;
-use client::{Client, CreateMode};
 use indicatif::ProgressBar;
 use output::errln;
 use recipe::sequence::GAP_MAX;
 use tree::acl::perms;
 
 use crate::failure::CliError;
+use crate::parents::create_parents;
 use crate::progress::progress;
 use crate::records::{CopiedZnode, RecordWriter, UnwrittenZnode, WriteCounts, ZnodeKind};
 use crate::sequence::advance_all;
@@ -21,17 +21,6 @@ use crate::staged_acl::StagedAcls;
 pub(super) const BATCH_LEN: usize = 200;
 /// The total length of data at which a batch is written.
 const BATCH_BYTES: usize = 4 << 20;
-
-/// Creates the missing ancestors of a node.
-pub(super) async fn create_ancestors(client: &Client, path: &str) -> Result<(), CliError> {
-    match parent(path) {
-        "" => Ok(()),
-        above => client
-            .ensure(above, CreateMode::Persistent)
-            .await
-            .map_err(|error| CliError::about(error, above)),
-    }
-}
 
 /// One copy in progress.
 pub(super) struct Copier<'p> {
@@ -69,7 +58,7 @@ impl<'p> Copier<'p> {
 
     /// Creates the target's missing ancestors.
     pub(crate) async fn start(&self) -> Result<(), CliError> {
-        create_ancestors(&self.to.client, &self.to.path).await
+        create_parents(&self.to.client, parent(&self.to.path)).await
     }
 
     /// Adds a znode. Parents must come before their children.

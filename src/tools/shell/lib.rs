@@ -3,7 +3,7 @@
 //!
 //! `interpreter` reads lines, `words` splits them, `options` parses the arguments, and `operations` runs them. Operations
 //! share the state in `session`, format their output with `show` and `table`, report errors with `failure`, and
-//! show their `progress`. `reading` reads their files.
+//! show their `progress`. `reading` reads their files, and `parents` creates the missing parents of their targets.
 //!
 //! `cp`, `mv`, `export` and `import` use `records` to carry znodes between trees, `copier` to write them (with
 //! `sequence` and `staged_acl`), and `overlap` to detect that a source and a target are the same znodes.
@@ -19,6 +19,7 @@ pub mod member_survey;
 pub mod operations;
 mod options;
 mod overlap;
+mod parents;
 mod progress;
 mod reading;
 pub mod records;

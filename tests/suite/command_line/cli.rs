@@ -8,6 +8,7 @@ mod java_settings;
 mod keeper;
 mod kinds;
 mod overlapping_lines;
+mod parents;
 mod protected;
 mod scripts;
 mod terminal;

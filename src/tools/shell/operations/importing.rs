@@ -8,12 +8,12 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::io::{BufWriter, Read, Seek, Write};
 
-use client::CreateMode;
 use client::path::parent;
 
 use crate::copier::{BATCH_LEN, Copier};
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
+use crate::parents::create_parents;
 use crate::progress::progress;
 use crate::reading::{command_stdin, in_background};
 use crate::records::{CopiedZnode, ExportedLine, ExportedLines, WriteCounts};
@@ -79,10 +79,9 @@ async fn write_all(
     let mut is_top_handled = to.path.is_empty();
     copier.start().await?;
     while let Some(ExportedLine { znode, .. }) = lines.next()? {
-        // If the file has no line for the top node, create it without data.
+        // If the file has no line for the top node, create it like a missing parent.
         if !is_top_handled && !znode.record.path.is_empty() {
-            let created = to.client.ensure(&to.path, CreateMode::Persistent).await;
-            created.map_err(|error| to.map_error(error))?;
+            create_parents(&to.client, &to.path).await?;
         }
         is_top_handled = true;
 

@@ -13,7 +13,6 @@
 use client::internal::walk::{Walk, WalkDetail};
 use client::internal::{MultiError, Pipeline, WriteFailure};
 use client::path::parent;
-use client::{ClientError, CreateMode};
 use futures_lite::future;
 use proto::record::{DeleteRequest, MultiOp, MultiRequest, Request, Stat};
 use tree::code::Code;
@@ -22,12 +21,12 @@ use crate::copier::{BATCH_LEN, Copier};
 use crate::failure::{ATTEMPTS_MAX, CliError};
 use crate::options::ParsedArgs;
 use crate::overlap::{Overlap, overlap, relative};
+use crate::parents::MissingParents;
 use crate::progress::progress;
 use crate::records::{CopiedZnode, warn_of_hidden_kinds};
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::acl_text;
 use crate::staged_acl::StagedAcls;
-use crate::watch_flag::NO_WATCH;
 
 /// Number of znodes that are deleted in one transaction.
 const TRANSACTION_LEN: usize = 100;
@@ -229,15 +228,15 @@ async fn move_atomically(
     originals: &[Original],
 ) -> Result<(), CliError> {
     let outcome = "Nothing was moved";
-    let ancestors = missing_ancestors(to).await?;
+    let parents = MissingParents::find(&to.client, parent(&to.path)).await?;
+    let ancestors = parents.paths();
     check_unchanged(from, originals)
         .await
         .map_err(|error| error.followed_by(outcome))?;
 
-    let creates = ancestors
-        .iter()
-        .map(|path| to.client.create_op(*path, &[], CreateMode::Persistent));
-    let creates = creates.chain(records.iter().map(|znode| znode.record.op(&to.path)));
+    let creates = parents
+        .ops()
+        .chain(records.iter().map(|znode| znode.record.op(&to.path)));
     let deletes = originals.iter().rev().map(|original| original.delete_op(from));
     let ops = creates.chain(deletes).collect();
 
@@ -262,22 +261,6 @@ async fn move_atomically(
         )
         .into()),
     }
-}
-
-/// Returns the target's ancestors that do not exist, from the top down.
-async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
-    let mut missing = Vec::new();
-    let mut path = parent(&to.path);
-    while !path.is_empty() {
-        match to.client.exists(path, NO_WATCH).await {
-            Ok(None) => missing.insert(0, path),
-            // `exists` is refused only for a znode that exists, so a refusal also ends the search.
-            Ok(Some(_)) | Err(ClientError::Refused { .. }) => break,
-            Err(error) => return Err(CliError::about(error, path)),
-        }
-        path = parent(path);
-    }
-    Ok(missing)
 }
 
 /// Fails if any node, or its list of children, has changed since it was read.

@@ -2,18 +2,19 @@
 
 use std::fmt;
 
-use client::CreateMode;
 use client::internal::Failure;
 use client::internal::walk::{Walk, WalkDetail};
 use client::path::parent;
+use client::{Client, CreateMode};
 use output::errln;
-use proto::record::{Acl, CreateRequest, Request};
+use proto::record::{CreateRequest, Request};
 use serde_json::json;
 use tree::code::Code;
 use tree::quota::{LIMITS, QuotaText, ROOT, STATS};
 
 use crate::failure::CliError;
 use crate::options::{ANY_VERSION, ParsedArgs};
+use crate::parents::creator_of;
 use crate::session::Cli;
 
 /// The options that select a limit.
@@ -119,15 +120,18 @@ pub(super) async fn set(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     }
 }
 
-/// Creates `node` in the quota tree, with its missing ancestors, its limits and its statistics.
+/// Creates `node` in the quota tree, with its missing ancestors, its limits and its statistics. In a protected part of
+/// that tree, they are all protected.
 async fn create_quota(cli: &Cli, node: &str, limits: Limits) -> Result<(), CliError> {
+    let limit_path = format!("{node}/{LIMITS}");
+    let creator = creator_of(&cli.client, &limit_path).await?;
     let slashes = node.match_indices('/').map(|(index, _)| index);
     for end in slashes.filter(|index| *index > ROOT.len()) {
-        create_if_missing(cli, &node[..end], None).await?;
+        create_if_missing(&creator, &node[..end], None).await?;
     }
-    create_if_missing(cli, node, None).await?;
-    create_if_missing(cli, &format!("{node}/{LIMITS}"), Some(&limits.to_string())).await?;
-    create_if_missing(cli, &format!("{node}/{STATS}"), Some("count=0,bytes=0")).await
+    create_if_missing(&creator, node, None).await?;
+    create_if_missing(&creator, &limit_path, Some(&limits.to_string())).await?;
+    create_if_missing(&creator, &format!("{node}/{STATS}"), Some("count=0,bytes=0")).await
 }
 
 async fn store_limits(cli: &Cli, path: &str, limits: Limits) -> Result<(), CliError> {
@@ -138,15 +142,15 @@ async fn store_limits(cli: &Cli, path: &str, limits: Limits) -> Result<(), CliEr
 }
 
 /// Creates a znode unless it already exists.
-async fn create_if_missing(cli: &Cli, path: &str, text: Option<&str>) -> Result<(), CliError> {
-    let acl = Some(vec![Acl::open()]);
+async fn create_if_missing(creator: &Client, path: &str, text: Option<&str>) -> Result<(), CliError> {
+    let acl = Some(creator.default_acl());
     let request = CreateRequest {
         path: Some(path.into()),
         data: text.map(str::as_bytes),
         acl,
         flags: CreateMode::Persistent as i32,
     };
-    match cli.client.request(&Request::Create(request)).await {
+    match creator.request(&Request::Create(request)).await {
         Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => Ok(()),
         Err(failure) => Err(CliError::failed(failure, path)),
         Ok(_) => Ok(()),

@@ -3,6 +3,7 @@
 //! Building the request is separate from printing the reply, so that the lines of a script can overlap.
 
 use client::internal::{Page, Reply, decoded, short_first_page};
+use client::path::parent;
 use client::{ClientError, CreateMode};
 use output::outln;
 use proto::record::{
@@ -15,9 +16,9 @@ use time_format::duration::millis;
 
 use super::access::{parse_owned_acl, show_acl};
 use super::nodes::{show_data, show_names, show_stat, wants_watch};
-use crate::copier::create_ancestors;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
+use crate::parents::create_parents;
 use crate::reading::read_file;
 use crate::records::TTL_FLAGS;
 use crate::session::Cli;
@@ -78,7 +79,7 @@ pub(crate) enum Shown {
 pub(super) async fn run(cli: &Cli, name: &str, args: &ParsedArgs) -> Result<(), CliError> {
     let command = SimpleCommand::prepare(cli, name, args.clone()).await?;
     if args.has("p") {
-        create_ancestors(&cli.client, &command.path).await?;
+        create_parents(&cli.client, parent(&command.path)).await?;
     }
 
     let typed_path = command.typed_path();
