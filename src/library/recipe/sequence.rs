@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use client::internal::{Attempts, Pipeline, WriteFailure, delete};
 use client::{Client, ClientError, CreateMode};
-use proto::record::{MultiRequest, Request, Stat};
+use proto::record::{MultiOp, MultiRequest, Request, Stat};
 use tree::code::Code;
 
 use crate::ephemerals::{DIGITS, sequence_number};
@@ -21,6 +21,8 @@ pub const GAP_MAX: i64 = 10_000_000;
 const BATCH_BYTES: usize = 64 << 10;
 /// The encoded size of a create and a delete, without their paths.
 const STEP_BYTES: usize = 100;
+/// The name of the child that a step creates and deletes, without its number.
+const SKIPPED: &str = "/skipped-";
 
 /// Returns the number that the next sequential child gets, which is the number of children ever created. `cversion` is
 /// creates plus deletes, and `num_children` is creates minus deletes, so their sum is twice the creates.
@@ -84,14 +86,25 @@ pub async fn advance_all(
 /// unless the counter of `parent` is at the first of them.
 #[doc(hidden)]
 pub fn skip_request(client: &Client, parent: &str, numbers: &mut Range<i64>) -> Request<'static> {
-    let prefix = format!("{}/skipped-", parent.trim_end_matches('/'));
-    let steps_max = BATCH_BYTES.div_ceil(STEP_BYTES + 2 * prefix.len());
-    let step = |number| {
-        let create = client.create_op(prefix.as_str(), &[], CreateMode::PersistentSequential);
-        [create, delete(format!("{prefix}{number:0DIGITS$}"))]
-    };
-    let ops = numbers.take(steps_max).flat_map(step).collect();
-    Request::Multi(MultiRequest { ops })
+    let steps_max = BATCH_BYTES.div_ceil(step_bytes(parent));
+    let ops = numbers
+        .take(steps_max)
+        .flat_map(|number| skip_step(client, parent, number));
+    Request::Multi(MultiRequest { ops: ops.collect() })
+}
+
+/// Returns the operations that skip `number`. They fail unless the counter of `parent` is at that number.
+#[doc(hidden)]
+pub fn skip_step(client: &Client, parent: &str, number: i64) -> [MultiOp<'static>; 2] {
+    let prefix = format!("{}{SKIPPED}", parent.trim_end_matches('/'));
+    let create = client.create_op(prefix.as_str(), &[], CreateMode::PersistentSequential);
+    [create, delete(format!("{prefix}{number:0DIGITS$}"))]
+}
+
+/// Returns the encoded size of the operations of [`skip_step`].
+#[doc(hidden)]
+pub fn step_bytes(parent: &str) -> usize {
+    STEP_BYTES + 2 * (parent.len() + SKIPPED.len())
 }
 
 /// A counter that is being advanced.

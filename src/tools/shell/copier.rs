@@ -13,7 +13,7 @@ use crate::failure::CliError;
 use crate::parents::create_parents;
 use crate::progress::progress;
 use crate::records::{CopiedZnode, RecordWriter, UnwrittenZnode, WriteCounts, ZnodeKind};
-use crate::sequence::advance_all;
+use crate::sequence::{WantedCounter, advance_all};
 use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
 
@@ -32,8 +32,8 @@ pub(super) struct Copier<'p> {
     batch: Vec<UnwrittenZnode>,
     /// The total length of the data in `batch`.
     batch_bytes: usize,
-    /// The relative path and the next sequence number of each parent that has one.
-    counters: Vec<(String, u32)>,
+    /// The sequence counters to restore.
+    counters: Vec<WantedCounter>,
     acls: &'p mut StagedAcls,
     writer: RecordWriter,
     bar: ProgressBar,
@@ -89,7 +89,11 @@ impl<'p> Copier<'p> {
 
         let mut gap_len = 0;
         if let Some(next) = next_sequence {
-            self.counters.push((record.path.clone(), next));
+            self.counters.push(WantedCounter {
+                path: record.path.clone(),
+                next,
+                kind: record.kind,
+            });
             // The source has used these numbers, but the copied children do not account for them.
             let unused = i64::from(next) - children as i64;
             // Only a persistent znode has its gap skipped early. The server could delete a container as soon as the

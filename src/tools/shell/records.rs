@@ -2,7 +2,9 @@
 //!
 //! `json` converts it to and from a line of an exported file, and `file` reads such lines. `writing` creates batches of
 //! records on an ensemble: `existing` reads what is already there, and `task` chooses the requests for one record.
+//! `counter` reads the sequence counter that goes with a record.
 
+mod counter;
 mod existing;
 mod file;
 mod json;
@@ -18,8 +20,8 @@ use proto::record::{Acl, CreateRequest, CreateTtlRequest, MultiOp};
 use tree::owner::Owner;
 
 use crate::failure::CliError;
-use crate::sequence::next_sequence;
 use crate::session::ZnodeLocation;
+use counter::next_sequence;
 pub(super) use file::{ExportedLines, ReadError};
 pub(super) use json::ExportedLine;
 pub use json::{RecordError, fuzz_exported};

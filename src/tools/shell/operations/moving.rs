@@ -1,8 +1,8 @@
 //! `mv`: moves a subtree, within an ensemble or to another one.
 //!
 //! A small subtree within one session is read, checked for changes, and then created and deleted in a single
-//! transaction. Any other subtree, and one with a sequence counter to restore, is copied, checked for changes, and
-//! then deleted in batches, children first.
+//! transaction, which also restores its sequence counters. Any other subtree is copied, checked for changes, and then
+//! deleted in batches, children first.
 //!
 //! Invariant: a znode is deleted only if it was copied, and only at the version that was copied. The server enforces
 //! the data version and that the znode has no children. The protocol has no such condition for the ACL version, or for
@@ -15,6 +15,7 @@ use client::internal::{MultiError, Pipeline, WriteFailure};
 use client::path::parent;
 use futures_lite::future;
 use proto::record::{DeleteRequest, MultiOp, MultiRequest, Request, Stat};
+use recipe::sequence::{skip_step, step_bytes};
 use tree::code::Code;
 
 use crate::copier::{BATCH_LEN, Copier};
@@ -24,6 +25,7 @@ use crate::overlap::{Overlap, overlap, relative};
 use crate::parents::MissingParents;
 use crate::progress::progress;
 use crate::records::{CopiedZnode, warn_of_hidden_kinds};
+use crate::sequence::is_restored;
 use crate::session::{Cli, ZnodeLocation};
 use crate::show::acl_text;
 use crate::staged_acl::StagedAcls;
@@ -57,6 +59,23 @@ struct SubtreeStart {
     is_complete: bool,
 }
 
+/// The result of a move in one transaction.
+#[derive(PartialEq, Eq)]
+enum AtomicMove {
+    Done,
+    /// Nothing was moved, because a counter could not be advanced. A copy may succeed, because it can stage an ACL.
+    CounterRefused,
+}
+
+/// What an operation of an atomic move does.
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    CreateParent(&'a str),
+    Create(&'a CopiedZnode),
+    SkipNumber,
+    Delete(&'a Original),
+}
+
 /// Runs `mv`. It prints only errors and warnings.
 pub(super) async fn mv(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     let from = cli.locate(&args.words[0]).await?;
@@ -77,8 +96,7 @@ async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, copier: Copier<'
 
     if is_complete && from.client.is_same(&to.client) {
         let is_merge = copier.force && to.exists("").await?;
-        if !is_merge {
-            move_atomically(from, to, &records, &source.originals).await?;
+        if !is_merge && move_atomically(from, to, &records, &source.originals).await? == AtomicMove::Done {
             warn_of_hidden_kinds(from, &source.walk);
             return Ok(());
         }
@@ -168,12 +186,10 @@ impl<'p> MoveSource<'p> {
             bytes += self.location.path.len() + to.path.len() + 2 * record.path.len();
             bytes += record.data.as_ref().map_or(0, Vec::len);
             bytes += record.acl.iter().map(|acl| acl_text(acl).len()).sum::<usize>();
+            bytes += gap_len(&znode) as usize * step_bytes(&to.absolute(&record.path));
 
-            // A transaction cannot restore a sequence counter that is ahead of the number of children.
-            let children = self.originals[records.len()].stat.num_children.unsigned_abs();
-            let has_gap = znode.next_sequence.is_some_and(|next| next > children);
             records.push(znode);
-            if records.len() > ATOMIC_NODES_MAX || bytes > ATOMIC_BYTES_MAX || has_gap {
+            if records.len() > ATOMIC_NODES_MAX || bytes > ATOMIC_BYTES_MAX {
                 return Ok(SubtreeStart {
                     records,
                     is_complete: false,
@@ -220,41 +236,53 @@ impl Original {
     }
 }
 
+/// Returns how many sequence numbers the source has used that its children do not account for.
+fn gap_len(znode: &CopiedZnode) -> u32 {
+    match znode.next_sequence {
+        Some(next) if is_restored(znode.record.kind, znode.children) => next.saturating_sub(znode.children as u32),
+        _ => 0,
+    }
+}
+
 /// Creates the target and deletes the source in one transaction.
 async fn move_atomically(
     from: &ZnodeLocation,
     to: &ZnodeLocation,
     records: &[CopiedZnode],
     originals: &[Original],
-) -> Result<(), CliError> {
+) -> Result<AtomicMove, CliError> {
     let outcome = "Nothing was moved";
     let parents = MissingParents::find(&to.client, parent(&to.path)).await?;
-    let ancestors = parents.paths();
     check_unchanged(from, originals)
         .await
         .map_err(|error| error.followed_by(outcome))?;
 
-    let creates = parents
-        .ops()
-        .chain(records.iter().map(|znode| znode.record.op(&to.path)));
-    let deletes = originals.iter().rev().map(|original| original.delete_op(from));
-    let ops = creates.chain(deletes).collect();
+    let mut steps = Vec::new();
+    for (op, path) in parents.ops().zip(parents.paths()) {
+        steps.push((op, Purpose::CreateParent(path)));
+    }
+    for znode in records {
+        steps.push((znode.record.op(&to.path), Purpose::Create(znode)));
+        let path = to.absolute(&znode.record.path);
+        for number in 0..gap_len(znode) {
+            let ops = skip_step(&to.client, &path, number.into());
+            steps.extend(ops.map(|op| (op, Purpose::SkipNumber)));
+        }
+    }
+    for original in originals.iter().rev() {
+        steps.push((original.delete_op(from), Purpose::Delete(original)));
+    }
+    let (ops, purposes): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
 
     match from.client.multi(ops).await {
-        Ok(_) => Ok(()),
-        Err(MultiError::Refused { op, code }) => {
-            // `op` is the index of the failed operation. The ancestors come first, then the records, then the deletes.
-            let Some(index) = op.checked_sub(ancestors.len()) else {
-                return Err(CliError::refused(code, ancestors[op]).followed_by(outcome));
-            };
-            if let Some(znode) = records.get(index) {
-                return Err(CliError::refused(code, &to.name(&znode.record.path)));
-            }
-            match originals.iter().rev().nth(index - records.len()) {
-                Some(original) => Err(original.refused_error(from, code).followed_by(outcome)),
-                None => Err(CliError::refused(code, &to.name(""))),
-            }
-        }
+        Ok(_) => Ok(AtomicMove::Done),
+        Err(MultiError::Refused { op, code }) => match purposes.get(op) {
+            Some(Purpose::CreateParent(path)) => Err(CliError::refused(code, path).followed_by(outcome)),
+            Some(Purpose::Create(znode)) => Err(CliError::refused(code, &to.name(&znode.record.path))),
+            Some(Purpose::SkipNumber) => Ok(AtomicMove::CounterRefused),
+            Some(Purpose::Delete(original)) => Err(original.refused_error(from, code).followed_by(outcome)),
+            None => Err(CliError::refused(code, &to.name(""))),
+        },
         Err(MultiError::ConnectionLoss | MultiError::SessionLost) => Err(format!(
             "the connection was lost: either everything or nothing was moved. Check whether {} still exists",
             from.name("")

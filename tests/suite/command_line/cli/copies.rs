@@ -4,9 +4,10 @@ use support::client::Session;
 use support::command::Finished;
 use support::server::{Kind, Server, Settings};
 use support::wire::ANY_VERSION;
-use support::wire::create_mode::PERSISTENT_SEQUENTIAL;
+use support::wire::create_mode::{EPHEMERAL_SEQUENTIAL, PERSISTENT_SEQUENTIAL};
 
 use super::{run_cli, run_with_input, stdout_of};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper_line};
 use crate::start;
@@ -127,6 +128,91 @@ fn assert_empty_topic_keeps_its_counter(server: &Server, session: &mut Session) 
     stdout_of(server, &["rm", "/u/messages/0000000001"]);
     stdout_of(server, &["cp", "/u/messages", "/v/messages"]);
     assert_eq!(create_next(session, "/v/messages"), "/v/messages/0000000002");
+}
+
+/// Creates and deletes `count` sequential children.
+fn use_numbers(session: &mut Session, parent: &str, count: usize) {
+    for _ in 0..count {
+        let path = create_next(session, parent);
+        session.delete(&path, ANY_VERSION).expect("it was created");
+    }
+}
+
+/// Regression: a parent kept its counter only if it still had a persistent sequential child.
+#[test]
+fn a_copy_uses_no_number_of_a_deleted_child_again() {
+    let server = start(Settings::new());
+    let mut session = Session::open(server.address());
+    for path in ["/a/emptied", "/a/mixed/plain", "/a/trimmed"] {
+        stdout_of(&server, &["create", "-p", path]);
+    }
+    create_next(&mut session, "/a/trimmed");
+    for (parent, count) in [("/a/emptied", 3), ("/a/mixed", 2), ("/a/trimmed", 2)] {
+        use_numbers(&mut session, parent, count);
+    }
+
+    stdout_of(&server, &["cp", "-r", "/a", "/copied"]);
+    import(&server, &stdout_of(&server, &["export", "/a"]), "/imported").expect_success("import");
+    stdout_of(&server, &["cp", "-r", "/a", "/b"]);
+    stdout_of(&server, &["mv", "/b", &format!("{}/remote", server.connect_string())]);
+    stdout_of(&server, &["mv", "/a", "/moved"]);
+
+    let stat = |session: &mut Session, path| session.exists(path, NO_WATCH).expect("it was moved");
+    let top = stat(&mut session, "/moved");
+    let last = stat(&mut session, "/moved/trimmed/0000000000");
+    assert_eq!(top.czxid, last.czxid, "a small move is one transaction");
+
+    for copy in ["/moved", "/remote", "/copied", "/imported"] {
+        for name in ["emptied", "mixed", "trimmed"] {
+            let parent = format!("{copy}/{name}");
+            assert_eq!(create_next(&mut session, &parent), format!("{parent}/0000000003"));
+        }
+    }
+}
+
+#[test]
+fn a_lock_keeps_its_counter_unless_it_is_a_container() {
+    let server = start(Settings::new());
+    let mut session = Session::open(server.address());
+    stdout_of(&server, &["create", "-p", "/a/persistent"]);
+    stdout_of(&server, &["create", "-c", "/a/container"]);
+    for prefix in ["/a/persistent/", "/a/container/"] {
+        session
+            .create(prefix, b"", EPHEMERAL_SEQUENTIAL)
+            .expect("the parent exists");
+    }
+
+    stdout_of(&server, &["cp", "-r", "/a", "/b"]);
+    assert_eq!(create_next(&mut session, "/b/persistent"), "/b/persistent/0000000001");
+    assert_eq!(create_next(&mut session, "/b/container"), "/b/container/0000000000");
+}
+
+/// The largest gap that one transaction can skip is about 3,900 numbers. A read-only parent needs a staged ACL.
+#[test]
+fn a_move_keeps_a_counter_of_any_size_under_any_acl() {
+    let server = start(Settings::new());
+    let mut session = Session::open(server.address());
+    let cases = [(3_900, "cdrwa"), (50_000, "cdrwa"), (7, "r")];
+    for (next, perms) in cases {
+        let line = format!(r#"{{"path":"","acl":["world:anyone:{perms}"],"next_sequence":{next}}}"#);
+        import(&server, &line, "/from").expect_success("import");
+        let to = format!("/to{next}");
+        stdout_of(&server, &["mv", "/from", &to]);
+
+        let stat = session.exists(&to, NO_WATCH).expect("it was moved");
+        assert_eq!((stat.cversion, stat.num_children), (2 * next, 0), "{to}");
+    }
+}
+
+#[test]
+fn the_root_keeps_its_counter() {
+    let server = start(Settings::new());
+    assert_lacks(&stdout_of(&server, &["export", "/"]), "next_sequence");
+    use_numbers(&mut Session::open(server.address()), "", 1);
+
+    let other = start(Settings::new());
+    stdout_of(&server, &["cp", "-r", "/", &format!("{}/", other.connect_string())]);
+    assert_eq!(create_next(&mut Session::open(other.address()), ""), "/0000000001");
 }
 
 #[test]
