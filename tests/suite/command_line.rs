@@ -6,6 +6,7 @@ pub(crate) mod assertions;
 mod cli;
 mod cli_transfer;
 pub(crate) mod commands;
+mod dash;
 mod dev;
 pub(crate) mod exit_code;
 pub(crate) mod frames;

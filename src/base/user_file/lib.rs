@@ -5,11 +5,11 @@
 //!
 //! Errors name neither the path, which the caller adds, nor the contents, which may be secret.
 
+pub mod dash;
 pub mod durable;
 pub mod properties;
 
 use std::borrow::Cow;
-use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
@@ -37,14 +37,14 @@ impl From<EncodingError> for io::Error {
     }
 }
 
-/// Reads a file, which may be a pipe.
+/// Reads a file, which may be a pipe, or standard input for [`-`](dash).
 ///
 /// # Errors
 /// If the file cannot be read, or has more than `len_max` bytes.
 pub fn read(path: &Path, len_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     // One more byte shows whether the file exceeds the limit.
-    let file = File::open(path).map_err(with_permission_advice)?;
+    let file = dash::open(path).map_err(with_permission_advice)?;
     file.take(len_max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > len_max {
         let text = format!("the file is longer than {len_max} bytes");

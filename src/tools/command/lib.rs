@@ -48,6 +48,7 @@ use data::{backup, detach, export, import, recover, repair, restore, verify};
 use diagnostics::{bench, doctor, tune};
 use ensemble::{drain, rebalance, reconfig, status, transfer_leader};
 use exit::Exit;
+use options::files::apply_dash_rule;
 use options::tls::{TlsArguments, TlsError};
 use options::tls_scope;
 use packaging::{completions, package_files};
@@ -205,7 +206,7 @@ pub fn definition() -> clap::Command {
 
 /// Returns the definition without the hidden TLS options, which completion scripts would offer.
 fn documented() -> clap::Command {
-    tls_scope::add_to_clients(CommandLine::command())
+    apply_dash_rule(tls_scope::add_to_clients(CommandLine::command()))
 }
 
 /// Parses the command line, and sets up logging and TLS. On a usage error, this exits with 2, as ZooKeeper does. For

@@ -7,6 +7,7 @@ mod acl_check;
 pub(crate) mod client;
 pub(crate) mod credentials;
 pub(crate) mod defines;
+pub(crate) mod files;
 pub(crate) mod migrate;
 pub(crate) mod recipe;
 pub(crate) mod targets;

@@ -49,10 +49,23 @@ impl HdrLog {
     /// If the file cannot be created.
     pub fn create(path: &Path) -> io::Result<HdrLog> {
         let file = OutputFile::check(path)?;
+        HdrLog::start(move || file.open())
+    }
+
+    /// Starts a log that goes to standard output.
+    ///
+    /// # Errors
+    /// If its thread cannot be started.
+    pub fn on_stdout() -> io::Result<HdrLog> {
+        HdrLog::start(|| Ok(io::stdout()))
+    }
+
+    /// Starts the thread, which calls `open` at the first interval.
+    fn start<W: Write>(open: impl FnOnce() -> io::Result<W> + Send + 'static) -> io::Result<HdrLog> {
         let (sender, receiver) = sync_channel(QUEUE_LEN_MAX);
         let thread = thread::Builder::new()
             .name("hdr log".to_owned())
-            .spawn(move || write(&file, &receiver))
+            .spawn(move || write(open, &receiver))
             .map_err(explain_thread)?;
         Ok(HdrLog {
             sender,
@@ -100,14 +113,14 @@ impl HdrLog {
     }
 }
 
-/// Writes the entries to `file` until their sender is dropped.
-fn write(file: &OutputFile, entries: &Receiver<Entry>) -> io::Result<()> {
+/// Writes the entries to the result of `open` until their sender is dropped.
+fn write<W: Write>(open: impl FnOnce() -> io::Result<W>, entries: &Receiver<Entry>) -> io::Result<()> {
     let begin = Instant::now();
     let start_time = SystemTime::now();
     let Some(first_entries) = until_first_interval(entries) else {
         return Ok(());
     };
-    let mut file = BufWriter::new(file.open()?);
+    let mut file = BufWriter::new(open()?);
     let mut serializer = V2DeflateSerializer::new();
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment("[Histogram log format version 1.3]")

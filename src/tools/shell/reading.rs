@@ -2,13 +2,11 @@
 //!
 //! Invariant: no line or value longer than [`INPUT_LEN_MAX`] is held in memory.
 
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use futures_channel::oneshot;
-use user_file::Utf16Error;
+use user_file::{Utf16Error, dash};
 
 use crate::failure::CliError;
 
@@ -17,10 +15,6 @@ const INPUT_LEN_MAX: u64 = 96 << 20;
 
 /// The longest command or imported line, apart from a znode's data. By default, servers accept no longer request.
 pub(super) const METADATA_LEN_MAX: usize = 1 << 20;
-
-/// Set while a script is read from standard input. A command that names `-` as its file then fails, because it would
-/// consume the rest of the script.
-static IS_STDIN_SCRIPT: AtomicBool = AtomicBool::new(false);
 
 /// Why an input cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -106,32 +100,10 @@ impl<R: Read> TextLines<R> {
     }
 }
 
-/// Returns standard input for reading a script, and reserves it.
-pub(super) fn script_stdin() -> io::Stdin {
-    IS_STDIN_SCRIPT.store(true, Ordering::Relaxed);
-    io::stdin()
-}
-
-/// Returns standard input for a command to read.
-pub(super) fn command_stdin() -> Result<io::Stdin, CliError> {
-    if IS_STDIN_SCRIPT.load(Ordering::Relaxed) {
-        return Err("standard input is the script itself: name a file instead of -".into());
-    }
-    Ok(io::stdin())
-}
-
 /// Reads all bytes of a file.
 pub(super) async fn read_file(name: &str) -> Result<Vec<u8>, CliError> {
     let name = name.to_owned();
-    in_background(move || {
-        let bytes = if name == "-" {
-            read_all(command_stdin()?)
-        } else {
-            read_path(&name)
-        };
-        bytes.map_err(|error| format!("{name}: {error}").into())
-    })
-    .await
+    in_background(move || read_all(&name).map_err(|error| format!("{name}: {error}").into())).await
 }
 
 /// Runs `work` on another thread. A pipe can be slow, and meanwhile the session must stay alive and a signal must be
@@ -148,13 +120,9 @@ pub(super) async fn in_background<T: Send + 'static>(
     result.await.expect("the thread sends its result")
 }
 
-fn read_path(path: &str) -> Result<Vec<u8>, InputError> {
-    read_all(File::open(path)?)
-}
-
-fn read_all(input: impl Read) -> Result<Vec<u8>, InputError> {
+fn read_all(name: &str) -> Result<Vec<u8>, InputError> {
     let mut bytes = Vec::new();
-    input.take(INPUT_LEN_MAX + 1).read_to_end(&mut bytes)?;
+    dash::open(name)?.take(INPUT_LEN_MAX + 1).read_to_end(&mut bytes)?;
     check_len(&bytes)?;
     Ok(bytes)
 }

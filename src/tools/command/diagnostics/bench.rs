@@ -28,15 +28,15 @@ use output::terminal::json_line;
 use output::{errln, logging};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
+use user_file::dash::{DASH, is_dash};
 
 use crate::error::fail;
 use crate::exit::Exit;
 use crate::options::client::KERBEROS;
 use crate::options::credentials::{Auth, Credentials, without_credentials};
+use crate::options::files::FileOrStream;
 use options::{Options, OptionsError, PRESETS};
 
-/// The file name that means stdout.
-const STDOUT: &str = "-";
 /// The maximum size of a result file, in bytes. That is enough for the timeline of a run of several weeks.
 const RESULT_LEN_MAX: u64 = 256 << 20;
 /// The text that replaces the value of `--auth` in a report.
@@ -81,7 +81,7 @@ pub(crate) struct Arguments {
     /// Read options from a TOML file whose keys are the long names of the options from --server to --fault, as in mix =
     /// "set". Options on the command line take precedence.
     #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
+    file: Option<FileOrStream>,
     /// Use a predefined workload. The command line and --file override its options.
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(PRESETS.map(|(name, _)| name)))]
     preset: Option<String>,
@@ -89,27 +89,27 @@ pub(crate) struct Arguments {
     /// directory. [default: .]
     #[arg(long, value_name = "DIRECTORY")]
     disk: Option<PathBuf>,
-    /// Write the result as JSON, with latencies in ns. Without FILE, print it to standard output instead of the table.
-    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDOUT)]
-    json: Option<PathBuf>,
-    /// Write an HTML report with the metrics, percentile curves and timelines.
+    /// Write the result as JSON, with latencies in ns. Without FILE, or with -, print it instead of the table.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = DASH)]
+    json: Option<FileOrStream>,
+    /// Write an HTML report with the metrics, percentile curves and timelines. With -, it replaces the table.
     #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
-    /// Write an HdrHistogram log, with one histogram per operation and second.
+    html: Option<FileOrStream>,
+    /// Write an HdrHistogram log, with one histogram per operation and second. With -, it replaces the table.
     #[arg(long, value_name = "FILE")]
-    hdr: Option<PathBuf>,
+    hdr: Option<FileOrStream>,
 }
 
 #[derive(Debug, Subcommand)]
 enum BenchSubcommand {
     /// Compare the results of earlier runs side by side.
     Report {
-        /// Result files written by --json.
+        /// Result files written by --json. One may be - for standard input.
         #[arg(required = true, value_name = "RESULT")]
-        results: Vec<PathBuf>,
-        /// Write an HTML report with the metrics, percentile curves and timelines.
+        results: Vec<FileOrStream>,
+        /// Write an HTML report with the metrics, percentile curves and timelines. With -, it replaces the table.
         #[arg(long, value_name = "FILE")]
-        html: Option<PathBuf>,
+        html: Option<FileOrStream>,
     },
 }
 
@@ -133,6 +133,8 @@ enum BenchError {
     Options(#[from] OptionsError),
     #[error("bench does not support Kerberos; pass digest or sasl credentials, or a --tls-key")]
     Kerberos,
+    #[error("only one of --json, --html and --hdr can go to standard output; name a file for the others")]
+    SharedStdout,
     #[error("{}: {source}", .path.display())]
     File { path: PathBuf, source: io::Error },
     /// The load generator has failed. Holds the result of [`describe`].
@@ -148,7 +150,9 @@ enum BenchError {
 impl BenchError {
     fn exit(&self) -> Exit {
         match self {
-            BenchError::Options(_) | BenchError::Kerberos | BenchError::File { .. } => Exit::Configuration,
+            BenchError::Options(_) | BenchError::Kerberos | BenchError::SharedStdout | BenchError::File { .. } => {
+                Exit::Configuration
+            }
             BenchError::Load(_) | BenchError::NoResult | BenchError::Print(_) => Exit::Unexpected,
         }
     }
@@ -163,8 +167,8 @@ fn file_error(path: &Path) -> impl Fn(io::Error) -> BenchError + '_ {
 }
 
 /// Prints saved results side by side, each named after its file.
-fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchError> {
-    let read = |path: &PathBuf| {
+fn compare(results: &[FileOrStream], html: Option<&Path>) -> Result<(), BenchError> {
+    let read = |path: &FileOrStream| {
         let report = read_report(path).map_err(file_error(path))?;
         let name = path
             .file_stem()
@@ -176,9 +180,11 @@ fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchError> {
 
     let reports = results.iter().map(read).collect::<Result<Vec<_>, BenchError>>()?;
     let named: Vec<_> = reports.iter().map(|(name, report)| (name.as_str(), report)).collect();
-    print(format!("{}\n", Comparison(&named))).map_err(BenchError::Print)?;
-    if let Some(file) = check_output(html)? {
-        file.write(&page(&named)).map_err(file_error(file.path()))?;
+    if !html.is_some_and(is_dash) {
+        Destination::Stdout.write(&Comparison(&named).to_string())?;
+    }
+    if let Some(html) = Destination::check(html)? {
+        html.write(&page(&named))?;
     }
     Ok(())
 }
@@ -201,11 +207,16 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
     load.prepare_fault = without_credentials;
 
     // Check the output files first, so that an invalid path does not waste a whole run.
-    if let Some(path) = &arguments.hdr {
-        let log = HdrLog::create(path).map_err(file_error(path))?;
-        load.log = Some(Arc::new(log));
+    let hdr = arguments.hdr.as_deref();
+    let outputs = Outputs::check(arguments.html.as_deref(), arguments.json.as_deref(), hdr)?;
+    if let Some(path) = hdr {
+        let log = if is_dash(path) {
+            HdrLog::on_stdout()
+        } else {
+            HdrLog::create(path)
+        };
+        load.log = Some(Arc::new(log.map_err(file_error(path))?));
     }
-    let outputs = Outputs::check(arguments.html.as_deref(), arguments.json.as_deref())?;
     let host = read_host(arguments.disk.as_deref(), &load)?;
 
     stop_on_signals(&load);
@@ -231,37 +242,63 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
     error.map_or(hdr_log_result, Err)
 }
 
+/// Where one form of the result goes.
+enum Destination {
+    Stdout,
+    File(OutputFile),
+}
+
+impl Destination {
+    /// Checks the path of an output option, if that was given.
+    fn check(path: Option<&Path>) -> Result<Option<Destination>, BenchError> {
+        let Some(path) = path else { return Ok(None) };
+        if is_dash(path) {
+            return Ok(Some(Destination::Stdout));
+        }
+        let file = OutputFile::check(path).map_err(file_error(path))?;
+        Ok(Some(Destination::File(file)))
+    }
+
+    fn write(&self, text: &str) -> Result<(), BenchError> {
+        match self {
+            Destination::Stdout => print(format!("{text}\n")).map_err(BenchError::Print),
+            Destination::File(file) => file.write(text).map_err(file_error(file.path())),
+        }
+    }
+}
+
 /// Where the report goes.
 struct Outputs {
-    html: Option<OutputFile>,
-    json: Option<OutputFile>,
-    /// Whether stdout gets JSON instead of the table.
-    prints_json: bool,
+    html: Option<Destination>,
+    json: Option<Destination>,
+    /// Whether stdout gets the table, because no option has selected it.
+    prints_table: bool,
 }
 
 impl Outputs {
-    /// Checks the paths of `--html` and `--json`.
-    fn check(html: Option<&Path>, json: Option<&Path>) -> Result<Outputs, BenchError> {
-        let html = check_output(html)?;
-        let prints_json = json == Some(Path::new(STDOUT));
-        let json = if prints_json { None } else { check_output(json)? };
+    /// Checks the paths of `--html` and `--json`, and that at most one option selects stdout.
+    fn check(html: Option<&Path>, json: Option<&Path>, hdr: Option<&Path>) -> Result<Outputs, BenchError> {
+        let on_stdout = [html, json, hdr]
+            .into_iter()
+            .flatten()
+            .filter(|path| is_dash(path))
+            .count();
+        if on_stdout > 1 {
+            return Err(BenchError::SharedStdout);
+        }
         Ok(Outputs {
-            html,
-            json,
-            prints_json,
+            html: Destination::check(html)?,
+            json: Destination::check(json)?,
+            prints_table: on_stdout == 0,
         })
     }
 
-    /// Prints the report and its warnings, and writes the files, even if printing fails.
+    /// Prints the report and its warnings, and writes each output, even if another one fails.
     fn write(self, report: &Report) -> Result<(), BenchError> {
-        let as_json = || json_line(&report.to_json());
-        let text = if self.prints_json {
-            as_json()
+        let mut written = Ok(());
+        if self.prints_table {
+            written = Destination::Stdout.write(&report.to_string());
         } else {
-            report.to_string()
-        };
-        let printed = print(format!("{text}\n")).map_err(BenchError::Print);
-        if self.prints_json {
             for missed in report.missed_rates() {
                 errln!("WARNING: {missed}");
             }
@@ -272,14 +309,14 @@ impl Outputs {
             }
         }
 
-        if let Some(file) = self.json {
-            file.write(&as_json()).map_err(file_error(file.path()))?;
+        if let Some(json) = self.json {
+            written = json.write(&json_line(&report.to_json())).and(written);
         }
-        if let Some(file) = self.html {
+        if let Some(html) = self.html {
             // The report's name is empty, because names only serve to distinguish several reports on one page.
-            file.write(&page(&[("", report)])).map_err(file_error(file.path()))?;
+            written = html.write(&page(&[("", report)])).and(written);
         }
-        printed
+        written
     }
 }
 
@@ -304,12 +341,6 @@ fn read_host(disk: Option<&Path>, load: &Load) -> Result<Host, BenchError> {
     Host::read(Some(Path::new(".")), pause)
         .or_else(|_| Host::read(None, pause))
         .map_err(file_error(Path::new("/proc")))
-}
-
-/// Checks the path of an output option, if that was given.
-fn check_output(path: Option<&Path>) -> Result<Option<OutputFile>, BenchError> {
-    let check = |path| OutputFile::check(path).map_err(file_error(path));
-    path.map(check).transpose()
 }
 
 /// Returns the credentials and the chroot of the benchmark's sessions.

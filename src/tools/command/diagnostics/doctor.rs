@@ -25,11 +25,13 @@ use output::cause::with_cause;
 use output::stdout::print;
 use output::{errln, outln};
 use tokio::runtime;
+use user_file::dash::is_dash;
 
 use super::tune;
 use crate::error::exit_code;
 use crate::options::credentials::{Credentials, authorization};
 use crate::options::defines::Defines;
+use crate::options::files::FileOrStream;
 use crate::preflight;
 use crate::servers::server::load_and_plan;
 
@@ -50,7 +52,7 @@ use crate::servers::server::load_and_plan;
 pub(crate) struct Arguments {
     /// File to write the report to, or - for standard output.
     #[arg(long, value_name = "FILE", default_value = "ringkeeper-doctor.txt")]
-    output: PathBuf,
+    output: FileOrStream,
     #[command(flatten)]
     defines: Defines,
     #[command(flatten)]
@@ -63,7 +65,7 @@ pub(crate) struct Arguments {
 /// Runs `ringkeeper doctor`. It fails only if the report cannot be written.
 pub(crate) fn run(arguments: &Arguments, version: &str) -> ExitCode {
     let text = gather(arguments, version);
-    if arguments.output.as_os_str() == "-" {
+    if is_dash(&*arguments.output) {
         return exit_code(print(&text));
     }
 
@@ -75,7 +77,7 @@ pub(crate) fn run(arguments: &Arguments, version: &str) -> ExitCode {
         .create(true)
         .truncate(true)
         .mode(0o600)
-        .open(&arguments.output);
+        .open(&*arguments.output);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     if written.is_ok() {
         outln!("written to {path}");

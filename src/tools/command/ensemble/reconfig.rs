@@ -1,6 +1,6 @@
 //! `reconfig`: changes the members of a running ensemble, or previews the change.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -14,6 +14,7 @@ use zab::change::MembershipChange;
 use crate::error::{CommandError, fail};
 use crate::exit::Exit;
 use crate::options::client::ClientArguments;
+use crate::options::files::FileOrStream;
 
 /// Add, remove or change members of a running ensemble.
 ///
@@ -33,9 +34,9 @@ pub(crate) struct Arguments {
     /// Remove the member with this server id, which must exist. May be repeated.
     #[arg(long, value_name = "N")]
     remove: Vec<String>,
-    /// Replace the whole member list with the server.N lines in this file.
+    /// Replace the whole member list with the server.N lines in this file, or in standard input if FILE is -.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["add", "remove"])]
-    members: Option<PathBuf>,
+    members: Option<FileOrStream>,
     /// Apply the change only if the current configuration has this version (in hex, as shown in /zookeeper/config).
     #[arg(long, value_name = "HEX", value_parser = |text: &str| u64::from_str_radix(text, 16))]
     if_version: Option<u64>,

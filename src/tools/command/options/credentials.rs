@@ -75,7 +75,8 @@ struct AuthOptions {
     /// RINGKEEPER_AUTH]
     #[arg(long, global = true, value_name = "SCHEME:CREDENTIALS", value_parser = AuthParser)]
     auth: Option<Auth>,
-    /// File that contains SCHEME:CREDENTIALS as its only line. [environment: RINGKEEPER_AUTH_FILE]
+    /// File that contains SCHEME:CREDENTIALS as its only line, or - for standard input. [environment:
+    /// RINGKEEPER_AUTH_FILE]
     #[arg(long, global = true, value_name = "FILE", value_parser = AuthFileParser, conflicts_with = "auth")]
     auth_file: Option<Auth>,
 }

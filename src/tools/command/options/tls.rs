@@ -1,11 +1,12 @@
 //! The TLS options that all client commands share.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
 use client::internal::transport;
 use tls::verify::explain_to_client;
+
+use crate::options::files::FileOrStream;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "TLS options")]
@@ -13,13 +14,13 @@ pub(crate) struct TlsArguments {
     /// Connect with TLS, and verify servers with the CA certificates in this file (PEM, PKCS12 or JKS). The port must
     /// be a TLS port: the secureClientPort, or an admin port with HTTPS.
     #[arg(long, global = true, env = "RINGKEEPER_TLS", value_name = "FILE")]
-    pub tls: Option<PathBuf>,
+    pub tls: Option<FileOrStream>,
     /// File with the client's private key and certificate, for mutual TLS.
     #[arg(long, global = true, env = "RINGKEEPER_TLS_KEY", value_name = "FILE")]
-    pub tls_key: Option<PathBuf>,
+    pub tls_key: Option<FileOrStream>,
     /// File whose first line is the password for --tls and --tls-key.
     #[arg(long, global = true, env = "RINGKEEPER_TLS_PASSWORD_FILE", value_name = "FILE")]
-    pub tls_password_file: Option<PathBuf>,
+    pub tls_password_file: Option<FileOrStream>,
 }
 
 /// Why the TLS options cannot be applied.
@@ -37,7 +38,7 @@ impl TlsArguments {
     /// Returns whether a TLS option was given on the command line. Environment variables are ignored, because they may
     /// be set for other commands.
     pub(crate) fn is_on_command_line(&self) -> bool {
-        let is_typed = |given: &Option<PathBuf>, variable| given.is_some() && std::env::var_os(variable).is_none();
+        let is_typed = |given: &Option<FileOrStream>, variable| given.is_some() && std::env::var_os(variable).is_none();
         is_typed(&self.tls, "RINGKEEPER_TLS") || is_typed(&self.tls_key, "RINGKEEPER_TLS_KEY")
     }
 

@@ -3,7 +3,6 @@
 
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, value_parser};
@@ -19,10 +18,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tuning::Plan;
 use tuning::host::{Finding, Severity};
+use user_file::dash::is_dash;
 
 use super::server::load_and_plan;
+use crate::error::fail;
 use crate::exit::Exit;
 use crate::options::defines::Defines;
+use crate::options::files::FileOrStream;
 use crate::options::migrate::{Direction, MigrateOption};
 use crate::preflight;
 
@@ -49,13 +51,19 @@ pub(crate) struct Arguments {
     json: bool,
     #[command(flatten)]
     migrate: MigrateOption,
-    /// Configuration file to check.
+    /// Configuration file to check, or - for standard input.
     #[arg(value_name = "zoo.cfg")]
-    path: PathBuf,
+    path: FileOrStream,
 }
 
 /// Prints settings to standard output, warnings and errors to standard error.
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
+    if arguments.reload.is_some() && is_dash(&*arguments.path) {
+        return fail(
+            Exit::Configuration,
+            "--reload cannot check standard input; name the file that the server reads",
+        );
+    }
     for warning in arguments.defines.warnings() {
         errln!("warning: {warning}");
     }

@@ -9,7 +9,6 @@ mod template;
 mod variables;
 
 use std::collections::BTreeSet;
-use std::io::{self, Read};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -21,10 +20,12 @@ use output::{errln, outln};
 use recipe::config::{RawSettings, decode, text, write};
 use serde_json::json;
 use tree::path::BrokenRule;
+use user_file::dash::input_name;
 
 use super::change::Change;
 use super::json::with_data;
-use crate::error::{CommandError, report_exit};
+use crate::error::{CommandError, fail, report_exit};
+use crate::exit::Exit;
 use crate::job::Job;
 use crate::options::client::node_path;
 use crate::options::recipe::RecipeArguments;
@@ -33,8 +34,6 @@ pub use template::fuzz_template;
 
 /// The longest file that is read as a value. Servers have their own limit, which is lower by default.
 const VALUE_LEN_MAX: u64 = 16 << 20;
-/// The file name that stands for standard input.
-const STDIN: &str = "-";
 
 /// Read, change and watch shared application settings, and render files from them.
 ///
@@ -169,9 +168,6 @@ impl Set {
                 return Err(format!("{key} is both set and unset; give only one of the two").into());
             }
         }
-        if self.file.iter().filter(|(_, file)| file == STDIN).count() > 1 {
-            return Err("standard input can provide only one value; put the others in files".into());
-        }
 
         let mut values = self.settings.clone();
         for (key, file) in &self.file {
@@ -183,23 +179,13 @@ impl Set {
 
 /// Reads a setting's value from a text file or from standard input, without its final line ending.
 fn read_value(file: &str) -> Result<String, CommandError> {
-    let (name, bytes) = match file {
-        STDIN => ("standard input", read_stdin()),
-        _ => (file, user_file::read(Path::new(file), VALUE_LEN_MAX)),
-    };
+    let path = Path::new(file);
+    let name = input_name(path);
+    let bytes = user_file::read(path, VALUE_LEN_MAX);
     let bytes = bytes.map_err(|error| format!("{name}: {error}"))?;
     let value = user_file::text(&bytes).map_err(|error| format!("{name}: {error}"))?;
     let line = value.strip_suffix("\r\n").or(value.strip_suffix('\n'));
     Ok(line.unwrap_or(&value).to_owned())
-}
-
-fn read_stdin() -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    io::stdin().take(VALUE_LEN_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > VALUE_LEN_MAX {
-        return Err(io::Error::other(format!("longer than {VALUE_LEN_MAX} bytes")));
-    }
-    Ok(bytes)
 }
 
 /// Runs `ringkeeper config`, and returns its exit code.
@@ -218,7 +204,10 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
             Err(error) => report_exit(Err(error)),
         },
         Action::Watch { paths, json } => client.run_until_signalled(async |session| watch(session, paths, *json).await),
-        Action::Render(render) => Job::execute(client, None, async |job| render::run(job, render).await),
+        Action::Render(render) => match render.check_streams() {
+            Ok(()) => Job::execute(client, None, async |job| render::run(job, render).await),
+            Err(conflict) => fail(Exit::Configuration, conflict),
+        },
     }
 }
 

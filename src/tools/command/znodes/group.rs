@@ -1,7 +1,6 @@
 //! `group`: group membership.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -20,6 +19,7 @@ use super::json::with_data;
 use crate::error::{CommandError, report_exit};
 use crate::job::{Job, owner};
 use crate::options::client::node_path;
+use crate::options::files::FileOrStream;
 use crate::options::recipe::{RecipeArguments, node_name};
 use crate::watch_flag::{NO_WATCH, SET_WATCH};
 
@@ -57,7 +57,7 @@ enum Action {
         data: String,
         /// Read the data from this file, or from standard input if FILE is -.
         #[arg(long, value_name = "FILE", conflicts_with_all = ["data", "kazoo"])]
-        data_file: Option<PathBuf>,
+        data_file: Option<FileOrStream>,
         /// Use the layout of kazoo's Party, which only sees members that use this layout.
         #[arg(long, conflicts_with = "data")]
         kazoo: bool,

@@ -5,21 +5,20 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
 
 use clap::Args;
 use client::{Client, ClientError};
 use futures_lite::future;
+use user_file::dash::{self, DASH, is_dash};
 
 use super::line_stream::{Batches, INPUT_LEN_MAX, LineStream};
 use crate::error::{CommandError, report_exit};
 use crate::job::Job;
 use crate::options::client::ClientArguments;
-
-/// The file name that stands for stdin.
-const STDIN: &str = "-";
+use crate::options::files::FileOrStream;
 
 /// The exit code if sending fails. `--lines` runs as a [`Job`], but exits with the same code as other input.
 const SEND_FAILED: u8 = 1;
@@ -40,7 +39,7 @@ pub(crate) struct Input {
     text: Vec<String>,
     /// Read this file instead of standard input.
     #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
+    file: Option<FileOrStream>,
     /// Send each line of the input as a separate item, as soon as it arrives.
     #[arg(long)]
     lines: bool,
@@ -120,7 +119,7 @@ impl Input {
         mut send: impl AsyncFnMut(&[Vec<u8>]) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let failed = |error| read_error(self.path(), &error);
-        let input = open(self.path()).map_err(failed)?;
+        let input = dash::open(self.path()).map_err(failed)?;
         let mut lines = LineStream::start(input, batching.len_max).map_err(failed)?;
         let interrupted = |code| CommandError::new(code, "interrupted by a signal");
 
@@ -156,7 +155,9 @@ impl Input {
             return None;
         }
         let file = match self.path() {
-            path if path == Path::new(STDIN) => File::from(io::stdin().as_fd().try_clone_to_owned().ok()?),
+            // Streaming reports the conflict.
+            path if is_dash(path) && dash::is_stdin_taken() => return None,
+            path if is_dash(path) => File::from(io::stdin().as_fd().try_clone_to_owned().ok()?),
             // Check the type before opening. Opening a named pipe would block until it has a writer, and closing it
             // again would break that writer's pipe.
             path if path.is_file() => File::open(path).ok()?,
@@ -167,7 +168,7 @@ impl Input {
 
     /// Returns the file to read, which is `-` for standard input.
     pub(crate) fn path(&self) -> &Path {
-        self.file.as_deref().unwrap_or(Path::new(STDIN))
+        self.file.as_deref().unwrap_or(Path::new(DASH))
     }
 }
 
@@ -188,7 +189,7 @@ pub(crate) fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, CommandError> {
 pub(crate) fn read_value(path: &Path) -> Result<Vec<u8>, CommandError> {
     let mut data = Vec::new();
     let failed = |error| read_error(path, &error);
-    let input = open(path).map_err(failed)?;
+    let input = dash::open(path).map_err(failed)?;
     input
         .take(INPUT_LEN_MAX as u64 + 1)
         .read_to_end(&mut data)
@@ -203,20 +204,7 @@ pub(crate) fn read_value(path: &Path) -> Result<Vec<u8>, CommandError> {
     Ok(data)
 }
 
-fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
-    Ok(if path == Path::new(STDIN) {
-        Box::new(io::stdin())
-    } else {
-        Box::new(File::open(path)?)
-    })
-}
-
 /// Returns the error for an input that cannot be read.
 pub(crate) fn read_error(path: &Path, error: &io::Error) -> CommandError {
-    let name = if path == Path::new(STDIN) {
-        "standard input".into()
-    } else {
-        path.to_string_lossy()
-    };
-    format!("cannot read {name}: {error}").into()
+    format!("cannot read {}: {error}", dash::input_name(path)).into()
 }

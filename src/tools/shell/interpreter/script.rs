@@ -6,10 +6,11 @@ use std::{iter, mem, thread};
 
 use futures_channel::mpsc;
 use futures_lite::{Stream, StreamExt, future, stream};
+use user_file::dash::{StdinUse, take_stdin};
 
 use crate::failure::CliError;
 use crate::operations::expects_value;
-use crate::reading::{TextLines, script_stdin};
+use crate::reading::TextLines;
 use crate::words::words;
 
 /// The most lines that the thread passes on at once.
@@ -29,7 +30,7 @@ pub(super) struct ScriptLine {
 pub(super) fn stdin_lines() -> io::Result<impl Stream<Item = Result<ScriptLine, CliError>> + Unpin> {
     // Lines can be large, so only one chunk is buffered. It ends with the last line that has already been read.
     let (mut sender, receiver) = mpsc::channel::<Vec<Result<ScriptLine, CliError>>>(0);
-    let input = script_stdin();
+    let input = take_stdin(StdinUse::Script)?;
     let read = move || {
         let mut chunk = Vec::new();
         for line in lines(input) {

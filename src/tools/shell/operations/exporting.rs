@@ -14,6 +14,7 @@ use indicatif::ProgressBar;
 use output::errln;
 use output::stdout::{is_output_lost, print_json};
 use output::terminal::json_line;
+use user_file::dash::is_dash;
 
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
@@ -54,7 +55,7 @@ struct Export {
 
 /// Runs `export`, which writes a subtree to a file or to stdout. Ephemeral znodes are skipped.
 pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    if args.has("c") && args.words.len() == 1 {
+    if args.has("c") && file_name(args).is_none() {
         return Err("-c resumes an export to a file: name the file".into());
     }
     let location = cli.resolve(&args.words[0])?;
@@ -105,9 +106,14 @@ pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
     Ok(())
 }
 
+/// Returns the file to write, or `None` for stdout.
+fn file_name(args: &ParsedArgs) -> Option<&str> {
+    args.words.get(1).map(String::as_str).filter(|name| !is_dash(name))
+}
+
 /// Opens the output that the arguments name. Returns `None` if `-c` finds nothing left to do.
 fn open(args: &ParsedArgs) -> Result<Option<Export>, CliError> {
-    let Some(name) = args.words.get(1) else {
+    let Some(name) = file_name(args) else {
         return Ok(Some(Export::default()));
     };
     let opened = if args.has("c") {

@@ -9,13 +9,14 @@ use std::fs::File;
 use std::io::{BufWriter, Read, Seek, Write};
 
 use client::path::parent;
+use user_file::dash;
 
 use crate::copier::{BATCH_LEN, Copier};
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::parents::create_parents;
 use crate::progress::progress;
-use crate::reading::{command_stdin, in_background};
+use crate::reading::in_background;
 use crate::records::{CopiedZnode, ExportedLine, ExportedLines, WriteCounts};
 use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
@@ -95,8 +96,8 @@ async fn write_all(
 /// be read twice, such as a pipe, is copied to an unnamed temporary file.
 fn validate(name: &str) -> Result<(File, Parents), CliError> {
     let unreadable = |error| format!("{name}: {error}");
-    if name == "-" {
-        return spool("standard input", command_stdin()?);
+    if dash::is_dash(name) {
+        return spool("standard input", dash::open(name).map_err(unreadable)?);
     }
     let mut file = File::open(name).map_err(unreadable)?;
     if !file.metadata().map_err(unreadable)?.is_file() {

@@ -274,7 +274,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "export",
         usage: "[-c] path [file]",
-        about: "write a subtree as JSON lines; -c resumes an interrupted export to a file",
+        about: "write a subtree as JSON lines (- for standard output); -c resumes an export to a file",
         options: &[flag("c")],
         arg_count: 1..=2,
     },

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -19,6 +19,7 @@ use minijinja::Value;
 use output::{errln, outln};
 use recipe::config::RawSettings;
 use time_format::duration::{self, DurationError};
+use user_file::dash::is_dash;
 
 use super::reload::Reload;
 use super::sources::{MergedSettings, Sources};
@@ -29,6 +30,7 @@ use super::{SettingsPaths, is_unstable, missing_root, template, variables};
 use crate::error::CommandError;
 use crate::job::{CommandInput, Job, TimeLimit};
 use crate::options::client::node_path;
+use crate::options::files::FileOrStream;
 
 /// The environment variable that gives the check the path of the new content.
 const STAGED_FILE: &str = "RINGKEEPER_FILE";
@@ -43,12 +45,13 @@ const STAGED_FILE: &str = "RINGKEEPER_FILE";
 pub(super) struct Render {
     #[command(flatten)]
     paths: SettingsPaths,
-    /// Template file.
+    /// Template file, or - for standard input.
     #[arg(value_name = "TEMPLATE")]
-    template: PathBuf,
-    /// File to write. An existing file keeps its owner, group and permissions. By default, the result is printed.
+    template: FileOrStream,
+    /// File to write. An existing file keeps its owner, group and permissions. By default, or if FILE is -, the
+    /// result is printed.
     #[arg(long, value_name = "FILE")]
-    to: Option<PathBuf>,
+    to: Option<FileOrStream>,
     #[command(flatten)]
     new_file: NewFile,
     /// Shell command that checks the new content, which is in the file $RINGKEEPER_FILE. The output file is replaced
@@ -107,7 +110,7 @@ pub(crate) async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, Comman
     let client = job.client;
     let mut sources = wait(job, Sources::open(client, render.paths.roots())).await?;
 
-    let Some(to) = &render.to else {
+    let Some(to) = render.output_file() else {
         let rendered = wait(job, render.evaluate(&mut sources)).await?;
         let text = rendered?;
         outln!("{}", text.strip_suffix('\n').unwrap_or(&text));
@@ -174,11 +177,28 @@ async fn wait_for_change(
 }
 
 impl Render {
+    /// Fails if `-` is combined with an option that needs a file.
+    pub(super) fn check_streams(&self) -> Result<(), &'static str> {
+        if self.watch && is_dash(&*self.template) {
+            return Err("--watch reads the template for each change, so it cannot be standard input; name a file");
+        }
+        let needs_file = self.watch || self.check.is_some() || !self.command.is_empty() || self.new_file.is_given();
+        if needs_file && self.output_file().is_none() {
+            return Err("--watch, --check, --mode, --owner and a command cannot apply to standard output; name a file");
+        }
+        Ok(())
+    }
+
+    /// Returns the file to write, or `None` for stdout.
+    fn output_file(&self) -> Option<&Path> {
+        self.to.as_deref().filter(|path| !is_dash(path))
+    }
+
     /// Fails if the output file is the template, and warns about the options that an existing file ignores.
     fn check_output_file(&self, to: &Path) -> Result<(), CommandError> {
         let Ok(old) = fs::metadata(to) else { return Ok(()) };
         let is_template =
-            fs::metadata(&self.template).is_ok_and(|file| file.dev() == old.dev() && file.ino() == old.ino());
+            fs::metadata(&*self.template).is_ok_and(|file| file.dev() == old.dev() && file.ino() == old.ino());
         if is_template {
             return Err(format!("{} is the template; name another file with --to", to.display()).into());
         }

@@ -234,6 +234,11 @@ impl Staged<'_> {
 }
 
 impl NewFile {
+    /// Returns whether any of the options is given.
+    pub(crate) fn is_given(&self) -> bool {
+        self.mode.is_some() || self.owner.is_some()
+    }
+
     /// Warns if the existing file at `path` has other attributes than these.
     pub(crate) fn warn_if_ignored(&self, path: &Path, old: &Metadata) {
         let differs = |wanted: Option<u32>, actual| wanted.is_some_and(|wanted| wanted != actual);

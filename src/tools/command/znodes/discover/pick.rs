@@ -1,7 +1,6 @@
 //! `discover pick`: chooses an instance of a service with a load-balancing policy.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -15,6 +14,7 @@ use rand::rngs::SmallRng;
 use recipe::Cache;
 use recipe::services::{ServiceListing, list, next_turn};
 use recipe::view::Depth;
+use user_file::dash::{StdinUse, take_stdin};
 
 use crate::error::CommandError;
 use crate::exit::Exit;
@@ -159,7 +159,8 @@ fn uris_by_address(listing: &ServiceListing) -> BTreeMap<String, Option<String>>
 /// Prints an instance for each line of standard input, and follows the service meanwhile.
 async fn pick_each(session: &Client, path: &str, options: &Pick) -> Result<ExitCode, CommandError> {
     let failed = |error| CommandError::from(format!("cannot read standard input: {error}"));
-    let mut keys = LineStream::start(io::stdin(), BATCH_LEN_MAX).map_err(failed)?;
+    let input = take_stdin(StdinUse::Data).map_err(failed)?;
+    let mut keys = LineStream::start(input, BATCH_LEN_MAX).map_err(failed)?;
     let mut picker = InstancePicker::new(session, options);
     let cache = Cache::start(session, path, Depth::One).await?;
     picker.replace_instances(ServiceListing::from_snapshot(&cache.snapshot())?);

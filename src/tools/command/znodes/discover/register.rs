@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
@@ -20,6 +19,7 @@ use super::health::checks;
 use crate::error::{CommandError, report_exit};
 use crate::job::Job;
 use crate::options::client::{ClientArguments, node_path};
+use crate::options::files::FileOrStream;
 use crate::options::recipe::node_name;
 use crate::znodes::input::read_value;
 
@@ -53,7 +53,7 @@ pub(super) struct Register {
     payload: Option<Value>,
     /// Read the payload from this file, or from standard input if FILE is -.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["payload", "weight"])]
-    payload_file: Option<PathBuf>,
+    payload_file: Option<FileOrStream>,
     /// URI template, as in {scheme}://{address}:{port}/api.
     #[arg(long, value_name = "TEMPLATE")]
     uri: Option<String>,
