@@ -2,8 +2,8 @@
 //!
 //! Invariant: the admin port shows and does nothing that the client port would refuse the same caller.
 //!
-//! The exception is an *administrator*: a caller that may read the server's files, a super user, or a caller to whose
-//! own identities the root's ACL grants all permissions. An entry for `world:anyone` makes no caller an administrator.
+//! The exception is an *administrator*: a caller that may read the server's files, a super user, or a caller that may
+//! write `/zookeeper/config`. By default only a super user can grant that permission, unlike any on the root.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,42 +30,32 @@ use crate::{AdminState, host_name, query_current_status, query_status};
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the checks of callers need besides the configuration.
-#[derive(Default)]
 pub struct AccessState {
     pub(super) owner_key: OwnerKey,
-    last_acls: Mutex<LastAcls>,
+    /// The ACL of `/zookeeper/config` in the server's last status report, which is at most a few seconds old while the
+    /// server responds. It lets the web page work while it does not.
+    config_acl: Mutex<AclList>,
 }
 
-/// The ACLs in the server's last status report, which is at most a few seconds old while the server responds. They let
-/// the web page work while it does not.
-#[derive(Clone)]
-pub(super) struct LastAcls {
-    pub root: AclList,
-    pub config: AclList,
-}
-
-impl Default for LastAcls {
-    /// Returns the ACLs of a new tree, which stand in until the data is loaded.
-    fn default() -> LastAcls {
-        LastAcls {
-            root: AclList::open(),
-            config: AclList::anyone(perms::READ),
+impl Default for AccessState {
+    /// Starts with the ACL of a new tree, which applies until the data is loaded.
+    fn default() -> AccessState {
+        AccessState {
+            owner_key: OwnerKey::default(),
+            config_acl: Mutex::new(AclList::anyone(perms::READ)),
         }
     }
 }
 
 impl AccessState {
-    /// Records the ACLs of a status report.
+    /// Records the ACL of `/zookeeper/config` in a status report.
     pub(super) fn on_report(&self, report: &StatusReport) {
-        *self.last_acls.lock().unwrap_or_else(PoisonError::into_inner) = LastAcls {
-            root: report.root_acl.clone(),
-            config: report.config_acl.clone(),
-        };
+        *self.config_acl.lock().unwrap_or_else(PoisonError::into_inner) = report.config_acl.clone();
     }
 
-    /// Returns the ACLs of the last status report.
-    pub(super) fn last_acls(&self) -> LastAcls {
-        self.last_acls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Returns the ACL of `/zookeeper/config` in the last status report.
+    pub(super) fn config_acl(&self) -> AclList {
+        self.config_acl.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -94,7 +84,7 @@ pub(super) enum Denied {
     #[error("Not authenticated")]
     InvalidHeader,
     #[error("Not authorized")]
-    NoRootPermission,
+    NoAdministrator,
     #[error(
         "the host name of this request is rejected to prevent DNS rebinding: use the server's IP address, or add the \
          name to ringkeeper.admin.hostNames"
@@ -134,7 +124,7 @@ impl Denied {
     /// Returns the HTTP status for this rejection on a route of the level `access`.
     pub(super) fn status(&self, access: Access) -> StatusCode {
         match self {
-            Denied::NoRootPermission | Denied::NotLoopback | Denied::CrossSite | Denied::NotWhitelisted(_) => {
+            Denied::NoAdministrator | Denied::NotLoopback | Denied::CrossSite | Denied::NotWhitelisted(_) => {
                 StatusCode::FORBIDDEN
             }
             // On root routes, an administrator's password overrides the check of the host name. Those routes therefore
@@ -186,29 +176,24 @@ pub(super) async fn authorize(
         return Ok(());
     };
 
-    // The caller may still be an administrator, which only the root's ACL can decide. A password there also replaces
-    // the admission, because HTTP callers cannot use Kerberos.
     let may_be_administrator = caller.has("digest") || (is_admitted && !caller.identities.is_empty());
     if !may_be_administrator {
         return Err(denied);
     }
+    // A permission that was just revoked must not apply, so the last report is too old.
     let report = query_current_status(admin, FourLetterCommand::Ruok).await;
-    let root_acl = report.ok_or(Denied::Unavailable)?.root_acl;
-    let identities = &caller.identities;
-    let has_own_entries = is_admitted && grants_all(&schemes(config), &root_acl, identities);
-    if has_own_entries || grants_all_by_password(&root_acl, identities) {
+    let config_acl = report.ok_or(Denied::Unavailable)?.config_acl;
+    if may_write_config(&schemes(config), &config_acl, &caller.identities, is_admitted) {
         Ok(())
     } else {
         Err(denied)
     }
 }
 
-/// Whether a caller may see and do everything, given the root's ACL.
-pub(super) fn is_administrator(config: &Config, caller: &Caller, root_acl: &AclList) -> bool {
-    let identities = &caller.identities;
+/// Whether a caller may see and do everything, given the ACL of `/zookeeper/config`.
+pub(super) fn is_administrator(config: &Config, caller: &Caller, config_acl: &AclList) -> bool {
     let is_admitted = meets_client_port_rules(&config.local, caller).is_ok();
-    let has_own_entries = is_admitted && grants_all(&schemes(config), root_acl, identities);
-    caller.is_super() || has_own_entries || grants_all_by_password(root_acl, identities)
+    caller.is_super() || may_write_config(&schemes(config), config_acl, &caller.identities, is_admitted)
 }
 
 /// Checks that the client port would allow the same to an admitted caller that is no administrator.
@@ -219,9 +204,9 @@ fn check_permissions(
     access: Access,
 ) -> Result<(), Denied> {
     if access == Access::Root {
-        return Err(Denied::NoRootPermission);
+        return Err(Denied::NoAdministrator);
     }
-    let config_acl = admin.access.last_acls().config;
+    let config_acl = admin.access.config_acl();
     if access >= Access::Data && !schemes(config).allow(&config_acl, perms::READ, &attempt.caller.identities) {
         return Err(Denied::NoConfigPermission);
     }
@@ -298,7 +283,8 @@ fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
     host_name::is_known(host, config) || is_health_check
 }
 
-/// Logs a warning if callers on other hosts can make themselves administrators, by changing the root's ACL.
+/// Logs a warning if every caller on other hosts is an administrator, or can become one. Imported or restored data can
+/// have such an ACL.
 pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
     let settings = &admin.config.local.admin;
     let Some(address) = settings.address.filter(|address| !is_loopback(address.ip())) else {
@@ -310,18 +296,18 @@ pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
         return;
     }
 
-    let root_acl = loop {
+    let config_acl = loop {
         // A member knows the current ACL only after it has joined a leader.
         match query_status(&admin, FourLetterCommand::Ruok).await {
-            Some(report) if report.mode != Mode::Idle => break report.root_acl,
+            Some(report) if report.mode != Mode::Idle => break report.config_acl,
             _ => sleep(LEADER_POLL_INTERVAL).await,
         }
     };
-    if schemes(&admin.config).allow(&root_acl, perms::ADMIN, &[]) {
+    if schemes(&admin.config).allow(&config_acl, perms::WRITE | perms::ADMIN, &[]) {
         tracing::warn!(
-            "the admin port {address} is reachable from other hosts, and any client may change the ACL of the root \
-             znode. A client that adds its own password there can download or replace all data. Remove the permission \
-             `a` of world:anyone on /, or set admin.serverAddress=127.0.0.1"
+            "the admin port {address} is reachable from other hosts, and any client may change /zookeeper/config, so \
+             any caller can download or replace all data. Leave world:anyone only the permission `r` on that znode \
+             and do not use skipACL, or set admin.serverAddress=127.0.0.1"
         );
     }
 }
@@ -352,49 +338,44 @@ fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }
 
-/// Whether the entries other than `world:anyone` grant every permission. Each one may come from a different entry.
-fn grants_all(schemes: &Schemes, acl: &AclList, identities: &[Identity]) -> bool {
-    let own: Vec<Acl> = acl.iter().filter(|entry| !entry.is_anyone()).cloned().collect();
-    // An empty list allows everything. So does `skipACL`, with which the client port protects nothing either.
-    let has_entries = !own.is_empty() || schemes.skip_acl;
-    has_entries && (0..perms::ALL.count_ones()).all(|bit| schemes.allow(&own, 1 << bit, identities))
-}
-
-/// Whether the entries with the hash of the caller's password grant every permission.
-fn grants_all_by_password(acl: &AclList, identities: &[Identity]) -> bool {
-    let mut granted = 0;
-    for entry in acl.iter() {
-        let is_same = |identity: &Identity| identity.scheme == entry.scheme && identity.id == entry.id;
-        if &*entry.scheme == "digest" && identities.iter().any(is_same) {
-            granted |= entry.perms;
-        }
+/// Whether a caller that has an identity may write `/zookeeper/config`. An entry with the hash of its password also
+/// replaces the admission, because HTTP callers cannot use Kerberos.
+fn may_write_config(schemes: &Schemes, config_acl: &AclList, identities: &[Identity], is_admitted: bool) -> bool {
+    if is_admitted {
+        return !identities.is_empty() && schemes.allow(config_acl, perms::WRITE, identities);
     }
-    granted & perms::ALL == perms::ALL
+    let is_callers_password =
+        |entry: &Acl| &*entry.scheme == "digest" && identities.contains(&Identity::new("digest", &entry.id));
+    let mut writers = config_acl.iter().filter(|entry| entry.perms & perms::WRITE != 0);
+    writers.any(is_callers_password)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const FIRST_PERMS: i32 = perms::READ | perms::WRITE;
+    const ADMITTED: bool = true;
+    const NOT_ADMITTED: bool = false;
 
-    /// Whether bob is an administrator, if `first` has two permissions on the root and bob's password has the others.
-    fn bob_has_all_with(first: Acl) -> bool {
-        let rest = Acl::new(perms::ALL & !FIRST_PERMS, "digest", "bob:x");
+    fn bob_may_write(entry: Acl, is_admitted: bool) -> bool {
         let bob = [Identity::new("digest", "bob:x"), Identity::new("sasl", "bob")];
-        grants_all(&Schemes::default(), &AclList::new(&[first, rest]), &bob)
+        may_write_config(&Schemes::default(), &AclList::new(&[entry]), &bob, is_admitted)
     }
 
     #[test]
-    fn permissions_may_come_from_several_entries() {
-        assert!(bob_has_all_with(Acl::new(FIRST_PERMS, "sasl", "bob")));
-        assert!(!bob_has_all_with(Acl::new(FIRST_PERMS, "sasl", "eve")));
+    fn only_the_write_permission_makes_an_administrator() {
+        let others = perms::ALL & !perms::WRITE;
+        assert!(bob_may_write(Acl::new(perms::WRITE, "sasl", "bob"), ADMITTED));
+        assert!(!bob_may_write(Acl::new(perms::WRITE, "sasl", "eve"), ADMITTED));
+        assert!(!bob_may_write(Acl::new(others, "sasl", "bob"), ADMITTED));
+        assert!(!bob_may_write(Acl::new(others, "digest", "bob:x"), NOT_ADMITTED));
     }
 
     #[test]
-    fn an_entry_for_anyone_makes_no_administrator() {
-        assert!(!bob_has_all_with(Acl::new(FIRST_PERMS, "world", "anyone")));
-        let anybody = [Identity::new("digest", "any:thing")];
-        assert!(!grants_all(&Schemes::default(), &AclList::open(), &anybody));
+    fn only_an_entry_with_the_password_replaces_the_admission() {
+        assert!(bob_may_write(Acl::new(perms::WRITE, "digest", "bob:x"), NOT_ADMITTED));
+        assert!(!bob_may_write(Acl::new(perms::ALL, "digest", "bob:y"), NOT_ADMITTED));
+        assert!(!bob_may_write(Acl::new(perms::ALL, "sasl", "bob"), NOT_ADMITTED));
+        assert!(!bob_may_write(Acl::new(perms::ALL, "world", "anyone"), NOT_ADMITTED));
     }
 }

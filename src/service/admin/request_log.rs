@@ -71,7 +71,7 @@ impl Entry {
     }
 }
 
-/// Logs the rejection of a request for a route that does not need root permissions.
+/// Logs the rejection of a request for a route that does not need an administrator.
 pub(super) fn rejected(caller: &Caller, denied: &Denied) {
     let address = java_address(caller.address);
     let reason = denied.to_string();

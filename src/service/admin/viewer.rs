@@ -46,7 +46,7 @@ impl<'r> Viewer<'r> {
     /// `None` if the server does not respond.
     pub(super) async fn report(&self, command: FourLetterCommand) -> Option<StatusReport> {
         let mut report = query_status(self.admin, command).await?;
-        if is_administrator(self.config(), self.caller, &report.root_acl) {
+        if is_administrator(self.config(), self.caller, &report.config_acl) {
             return Some(report);
         }
         if !self.may_list(&report.root_acl) {
@@ -101,7 +101,7 @@ impl<'r> Viewer<'r> {
     }
 
     fn sees_all(&self) -> bool {
-        is_administrator(self.config(), self.caller, &self.admin.access.last_acls().root)
+        is_administrator(self.config(), self.caller, &self.admin.access.config_acl())
     }
 
     /// Whether the client port would list the top-level znodes for the caller.

@@ -49,15 +49,12 @@ pub struct AdminSettings {
     pub is_page_writable: bool,
     /// `admin.idleTimeout`: how long an HTTP connection may be idle, in ms. Default 30,000.
     pub idle_timeout_ms: u32,
-    /// `admin.snapshot.enabled`: allows a user with all permissions on the root znode to download a snapshot. Default
-    /// true.
+    /// `admin.snapshot.enabled`: allows an administrator to download a snapshot. Default true.
     pub snapshot_enabled: bool,
-    /// `admin.restore.enabled`: allows a user with all permissions on the root znode to restore a snapshot. Default
-    /// true.
+    /// `admin.restore.enabled`: allows an administrator to restore a snapshot. Default true.
     pub restore_enabled: bool,
-    /// `ringkeeper.admin.balance.enabled`: allows a user with all permissions on the root znode to drain the server and
-    /// to close connections. Default true, unless snapshots and restores are both disabled, which is how operators
-    /// close the port to changes.
+    /// `ringkeeper.admin.balance.enabled`: allows an administrator to drain the server and to close connections. Default
+    /// true, unless snapshots and restores are both disabled, which is how operators close the port to changes.
     pub balance_enabled: bool,
     /// `admin.rateLimiterIntervalInMS`: the minimum interval between two rate-limited snapshot downloads. It is in µs,
     /// because ZooKeeper 3.9 interprets it that way. Default 300,000.

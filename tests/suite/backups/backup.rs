@@ -16,8 +16,8 @@ use support::ensemble::dump::Dump;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
+use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
-use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode};
 
 use tempfile::TempDir;
 
@@ -341,20 +341,15 @@ fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
 }
 
 #[test]
-fn a_backup_requires_all_permissions_on_the_root() {
-    let (server, admin) = start(&under_test());
+fn a_backup_requires_the_permission_to_write_the_configuration_znode() {
+    let admin = free_address();
+    let super_digest = crate::security::admin_access::SUPER_DIGEST;
+    let server = crate::start(Settings::new().admin_port(admin).line("superDigest", super_digest));
     let backups = server.directory().join("backups");
-    let only_user = Writer::new()
-        .string("/")
-        .int(1) // The number of ACL entries.
-        .int(ALL_PERMISSIONS)
-        .string("digest")
-        .string("user:tpUq/4Pn5A64fVZyQ0gOJ8ZWqkY=")
-        .int(ANY_VERSION)
-        .done();
-    Session::open(server.address())
-        .call(opcode::SET_ACL, &only_user)
-        .expect("the root has the open ACL");
+    let acl = "world:anyone:r,digest:user:tpUq/4Pn5A64fVZyQ0gOJ8ZWqkY=:rw";
+    let connect = server.connect_string();
+    let as_super = ["cli", "--server", &connect, "--auth", "digest:super:secret"];
+    ringkeeper(&[&as_super[..], &["setAcl", "/zookeeper/config", acl]].concat(), None).expect_success("setAcl");
     crate::security::admin_access::owner::hide_key(&server);
     assert_failed(&backup(admin, &backups), "--auth digest:");
 

@@ -292,10 +292,6 @@ fn mistakes_are_refused_with_the_reason() {
         ("tls.client.plaintext=false", "no client port"),
         ("tls.members.stage=used", "no effect without a certificate"),
         ("sasl.required=true", "need a login file"),
-        (
-            "backup.existingClaim=backup,networkPolicy.enabled=false",
-            "Set networkPolicy.enabled",
-        ),
         ("tls.client.issuerRef.name=ca", "Set tls.client.existingSecret"),
         (
             "config.java\\.security\\.auth\\.login\\.config=/a b",

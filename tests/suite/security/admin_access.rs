@@ -1,5 +1,6 @@
 //! Authentication on every route of the admin port, under each setting that requires it.
 
+mod administrators;
 pub(crate) mod owner;
 mod protected;
 
@@ -76,7 +77,9 @@ const COMMANDS: [(Level, &str); 2] = [
 /// The hash of `super:secret`.
 pub(crate) const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 const SUPER_AUTH: &str = "digest super:secret";
-const LOGINS: &str = "Server { a.DigestLoginModule required user_bob=\"pw\"; };";
+const SUPER_LOGIN: &str = "digest:super:secret";
+const CONFIG: &str = "/zookeeper/config";
+const LOGINS: &str = "Server { a.DigestLoginModule required user_bob=\"pw\" user_root=\"secret\"; };";
 const UNKNOWN_USER_AUTH: &str = "digest mallory:anything";
 
 /// Returns the level of each route, which is a method and a path.
@@ -226,9 +229,10 @@ fn cli(server: &Server, words: &[&str]) {
     ringkeeper(&[&["cli", "--server", &server.connect_string()], words].concat(), None).expect_success("cli");
 }
 
-/// Gives all permissions on the root to `id`, which is a scheme and an id.
-fn grant_root(server: &Server, id: &str) {
-    cli(server, &["setAcl", "/", &format!("world:anyone:r,{id}:cdrwa")]);
+/// Lets `id`, which is a scheme and an id, write the configuration znode.
+fn make_administrator(server: &Server, id: &str) {
+    let acl = format!("world:anyone:r,{id}:w");
+    cli(server, &["--auth", SUPER_LOGIN, "setAcl", CONFIG, &acl]);
 }
 
 #[test]
@@ -238,15 +242,14 @@ fn every_route_of_the_server_has_a_level_here() {
 
 #[test]
 #[ignore = "needs other programs"]
-fn without_required_authentication_the_root_acl_decides() {
+fn without_required_authentication_the_acl_of_the_configuration_znode_decides() {
     let admin = free_address();
     let server = start(admin_settings(admin));
     Caller::default().assert_reaches(admin, Some(Data));
     Caller::with_auth("nonsense").assert_reaches(admin, Some(Data));
     Caller::with_auth("ip").assert_reaches(admin, Some(Data));
 
-    let acl = format!("world:anyone:r,digest:{}:cdrwa", digest("backup:pw"));
-    cli(&server, &["setAcl", "/", &acl]);
+    make_administrator(&server, &format!("digest:{}", digest("backup:pw")));
     Caller::with_auth("ip").assert_reaches(admin, Some(Data));
     Caller::with_auth(UNKNOWN_USER_AUTH).assert_reaches(admin, Some(Data));
     Caller::with_auth("digest backup:pw").assert_reaches(admin, Some(Root));
@@ -262,7 +265,7 @@ fn without_required_authentication_the_root_acl_decides() {
 fn an_unknown_host_name_reaches_only_public_routes() {
     let admin = free_address();
     let server = start(admin_settings(admin).line("ringkeeper.admin.hostNames", "*.zk.example"));
-    grant_root(&server, "ip:127.0.0.1");
+    make_administrator(&server, "ip:127.0.0.1");
     for caller in [
         Caller::default(),
         Caller::with_auth("ip"),
@@ -307,8 +310,13 @@ fn required_sasl_applies_to_the_admin_port() {
     fs::write(&logins, LOGINS).expect("it is writable");
     let settings = admin_settings(admin)
         .line("ringkeeper.loginFile", logins.display())
+        .line("superUser", "root")
         .line("sessionRequireClientSASLAuth", true);
     let server = start(settings);
+    let grant = |id: &str| {
+        let acl = format!("world:anyone:r,{id}:w");
+        cli(&server, &["--auth", "sasl:root:secret", "setAcl", CONFIG, &acl]);
+    };
 
     for header in ["ip", UNKNOWN_USER_AUTH, "sasl bob:wrong", "sasl eve:pw", "x509"] {
         Caller::with_auth(header).assert_reaches(admin, Some(Status));
@@ -317,7 +325,7 @@ fn required_sasl_applies_to_the_admin_port() {
     Caller::browser("bob:wrong").assert_reaches(admin, Some(Status));
     Caller::browser("bob:pw").assert_reaches(admin, Some(Data));
     Caller::with_auth("sasl bob:pw").assert_reaches(admin, Some(Data));
-    cli(&server, &["--auth", "sasl:bob:pw", "setAcl", "/", "sasl:bob:cdrwa"]);
+    grant("sasl:bob");
     Caller::with_auth("sasl bob:pw").assert_reaches(admin, Some(Root));
     Caller::with_auth(SUPER_AUTH).assert_reaches(admin, Some(Root));
     let challenge = Caller::default().send(admin, "GET /", "");
@@ -338,7 +346,7 @@ fn required_sasl_applies_to_the_admin_port() {
     );
     let node = Caller::browser("bob:pw").send(admin, "POST /page/node", r#"{"path":"/bobs"}"#);
     assert!(node.contains(r#""text":"private""#), "{node}");
-    cli(&server, &["--auth", "sasl:bob:pw", "setAcl", "/", "sasl:alice:cdrwa"]);
+    grant("sasl:alice");
     Caller::with_auth("sasl bob:pw").assert_reaches(admin, Some(Data));
 }
 
@@ -387,7 +395,7 @@ fn required_client_certificates_apply_to_the_admin_port() {
 
     // A plain port on the loopback address is open to this host only. A proxy's header makes the caller a remote one.
     let server = start(tls_only(loopback_admin).line("IPAuthenticationProvider.usexforwardedfor", true));
-    grant_root(&server, "ip:0.0.0.0/0");
+    make_administrator(&server, "ip:0.0.0.0/0");
     Caller::with_auth("ip").assert_reaches(loopback_admin, Some(Root));
     Caller::with_auth("ip\r\nX-Forwarded-For: 192.0.2.1").assert_reaches(loopback_admin, Some(Status));
 }
@@ -496,25 +504,6 @@ fn the_metrics_port_has_only_public_routes() {
         let is_absent = matches!(response.split(' ').nth(1), Some("404" | "405"));
         assert_eq!(is_absent, level != Public, "{route}: {response}");
     }
-}
-
-#[test]
-fn an_exposed_admin_port_logs_a_warning_while_the_root_acl_is_open() {
-    const WARNING: &str = "is reachable from other hosts";
-    let admin = free_address();
-    let mut server = start(admin_settings(admin).line("admin.serverAddress", "0.0.0.0"));
-    until("the server warns", || server.log().contains(WARNING));
-
-    cli(&server, &["setAcl", "/", "world:anyone:r"]);
-    server.kill();
-    server.restart();
-    // The check runs on the admin thread, and reads the root's ACL before this request is handled.
-    assert_eq!(get_as(admin, "/ready", None).0, 200);
-    assert_eq!(get_as(admin, "/commands/snapshot", Some(SUPER_AUTH)).0, 200);
-    until("the request is logged", || {
-        server.log().contains("snapshot request succeeded")
-    });
-    assert_eq!(server.log().matches(WARNING).count(), 1, "{}", server.log());
 }
 
 #[test]

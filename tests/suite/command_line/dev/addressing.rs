@@ -98,9 +98,8 @@ fn credentials_read_a_protected_member_list() {
         command(&dev, connect, &format!("{words} --auth digest:amy:secret")).expect_success(words);
     };
     let first = &rows[0].clients;
-    as_amy(first, "cli setAcl /zookeeper/config auth::r");
-    // This makes her an administrator.
-    as_amy(first, "cli setAcl / auth::cdrwa");
+    // The write permission makes her an administrator.
+    as_amy(first, "cli setAcl /zookeeper/config auth::rw");
 
     assert_refused(&command(&dev, first, "backup --all backup"), "without credentials");
     let refused = command(&dev, first, "drain 2 --auth digest:eve:secret");

@@ -16,6 +16,7 @@ use support::wait::until;
 use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode};
 
 use super::BINARY;
+use crate::security::admin_access::SUPER_DIGEST;
 use crate::security::tls;
 use crate::start;
 
@@ -142,7 +143,7 @@ fn the_wildcard_address_includes_ipv6() {
         let metrics = wildcard(7000);
         let clients = wildcard(2181);
         let probes = wildcard(7001);
-        let server = start(with_ports(admin, metrics));
+        let server = start(with_ports(admin, metrics).line("superDigest", SUPER_DIGEST));
         let _proxy = Proxy::spawn_on(
             Command::new(BINARY),
             clients,
@@ -158,11 +159,13 @@ fn the_wildcard_address_includes_ipv6() {
             assert_eq!(get(with_ip(v6, address), "/ready").0, 200);
         }
 
-        // Only the IPv4 loopback address keeps its permissions on the root, which a snapshot requires.
+        // Only the IPv4 loopback address may write the configuration znode, which a snapshot requires.
         let acl_entries = 1;
-        let request = Writer::new().string("/").int(acl_entries);
+        let request = Writer::new().string("/zookeeper/config").int(acl_entries);
         let request = request.int(ALL_PERMISSIONS).string("ip").string("127.0.0.1");
         let mut session = Session::open(with_ip(v4, clients));
+        let auth = Writer::new().int(0).string("digest").string("super:secret");
+        session.call(opcode::AUTH, &auth.done()).unwrap();
         session.call(opcode::SET_ACL, &request.int(ANY_VERSION).done()).unwrap();
         drop(session);
 

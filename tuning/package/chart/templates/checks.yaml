@@ -21,11 +21,6 @@
 {{- fail "The alert rules select the job of the ServiceMonitor. Set metrics.serviceMonitor.enabled=true." -}}
 {{- end -}}
 
-{{- $isAdminPortAccepted := or .Values.networkPolicy.enabled (hasKey .Values.config "ringkeeper.admin.loopbackOnly") -}}
-{{- if and (include "ringkeeper.hasBackups" .) (not $isAdminPortAccepted) -}}
-{{- fail "Backups open the admin port, through which a pod that changes the ACL of / could download or replace all data. Set networkPolicy.enabled=membersOnly. Or set an ACL on / and add `ringkeeper.admin.loopbackOnly: false` to config." -}}
-{{- end -}}
-
 {{- if include "ringkeeper.isRestoring" . -}}
 {{- if or (ne $count 1) (not (include "ringkeeper.scales" .)) -}}
 {{- fail "A restore needs replicaCount=1 and scaling.enabled=true, and no takeover in progress. To add members afterwards, remove the values under restore in the same upgrade." -}}

@@ -92,8 +92,8 @@ impl Setup {
             .join(",")
     }
 
-    /// Lets every client write `/zookeeper/config`, which `reconfig` and similar commands require. Unlike `skipACL`,
-    /// this leaves all other ACLs in effect.
+    /// Lets every client write `/zookeeper/config`, which `reconfig` and similar commands require, and which makes it an
+    /// administrator of the admin ports. Unlike `skipACL`, this leaves all other ACLs in effect on the client ports.
     pub(crate) fn allow_changes(&self) -> Result<(), DevError> {
         let allow = async {
             let config = Config::new(&self.connect_string())?.credentials("digest", &self.credentials);
