@@ -13,7 +13,7 @@ mod figures;
 pub(super) mod history;
 mod members;
 mod node;
-mod top;
+pub(super) mod top;
 mod usage;
 
 use std::sync::LazyLock;
@@ -126,7 +126,7 @@ async fn run(
             let since = parameter(query, "since").and_then(|number| number.parse().ok());
             admin.record.since(&admin.config, since.unwrap_or(0)).await
         }
-        PageRoute::Heaviest => Viewer::new(admin, caller).heaviest().await,
+        PageRoute::Heaviest => json!(Viewer::new(admin, caller).heaviest().await),
         PageRoute::Connections => {
             let report = query_status(admin, FourLetterCommand::Cons).await;
             connections::list(&report.ok_or_else(not_responding)?)

@@ -2,9 +2,11 @@
 //!
 //! `status::visibility` has the rule. An administrator sees every name.
 //!
-//! Invariant: a path that cannot be checked, because the server does not respond, is not shown.
+//! Invariant: a path that cannot be checked, because the server does not respond, is not shown. Rows are filtered
+//! before they are serialized, so the names of JSON keys do not matter here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::sync::Arc;
 
 use config::Config;
@@ -19,10 +21,8 @@ use tree::acl::{AclList, perms};
 
 use crate::access::{is_administrator, meets_client_port_rules};
 use crate::caller::Caller;
+use crate::page::top::{PathRow, TopLists};
 use crate::{AdminState, QUERY_TIMEOUT, SCAN_TIMEOUT, query_status};
-
-/// The fields of a row of the top paths that can be added up.
-const RATES: [&str; 2] = ["requests", "bytes"];
 
 /// The caller of an authorized request, as the reader of its response.
 pub(super) struct Viewer<'r> {
@@ -61,25 +61,22 @@ impl<'r> Viewer<'r> {
 
     /// Returns the busiest clients and paths. The load on a path that the caller may not see is listed under the
     /// nearest ancestor that it may see.
-    pub(super) async fn heaviest(&self) -> Value {
-        let mut lists = self.admin.record.heaviest();
+    pub(super) async fn heaviest(&self) -> Option<TopLists> {
+        let mut lists = self.admin.record.heaviest()?;
         if self.sees_all() {
-            return lists;
+            return Some(lists);
         }
-        let Some(Value::Array(rows)) = lists.get_mut("paths") else {
-            return lists;
-        };
 
-        let reaches = self.reaches_or_none(rows.iter().map(path_of).collect()).await;
-        for mut row in std::mem::take(rows) {
-            let path = path_of(&row);
-            let Some(reach) = reaches.get(path) else { continue };
-            if !reach.shows_past(path) {
-                row["path"] = format!("{}/*", reach.readable_part(path)).into();
+        let rows = mem::take(&mut lists.paths);
+        let reaches = self.reaches_or_none(rows.iter().map(|row| &*row.path).collect()).await;
+        for mut row in rows {
+            let Some(reach) = reaches.get(&row.path) else { continue };
+            if !reach.shows_past(&row.path) {
+                row.path = format!("{}/*", reach.readable_part(&row.path));
             }
-            add_row(rows, row);
+            add_row(&mut lists.paths, row);
         }
-        lists
+        Some(lists)
     }
 
     /// Returns the server's latest warnings, without the paths that the caller may not see.
@@ -131,18 +128,11 @@ impl<'r> Viewer<'r> {
     }
 }
 
-fn path_of(row: &Value) -> &str {
-    row["path"].as_str().unwrap_or_default()
-}
-
 /// Appends a row of the top paths, or adds its rates to the row that has the same path.
-fn add_row(rows: &mut Vec<Value>, row: Value) {
-    let Some(same) = rows.iter_mut().find(|other| other["path"] == row["path"]) else {
-        return rows.push(row);
-    };
-    for rate in RATES {
-        let sum: f64 = [&same[rate], &row[rate]].into_iter().filter_map(Value::as_f64).sum();
-        same[rate] = sum.into();
+fn add_row(rows: &mut Vec<PathRow>, row: PathRow) {
+    match rows.iter_mut().find(|other| other.path == row.path) {
+        Some(same) => same.rates += row.rates,
+        None => rows.push(row),
     }
 }
 

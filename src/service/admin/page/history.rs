@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use super::columns::{COLUMNS, PollInterval, serves};
 use super::members::{self, MemberRow, PolledMembers, Reading};
-use super::top::TopWindow;
+use super::top::{TopLists, TopWindow};
 use super::usage::{self, UsageMeter};
 use crate::{AdminState, peers, query_status};
 
@@ -177,8 +177,8 @@ impl PageHistory {
         })
     }
 
-    /// Returns the busiest clients and paths.
-    pub fn heaviest(&self) -> Value {
+    /// Returns the busiest clients and paths, or `None` before the first poll.
+    pub(crate) fn heaviest(&self) -> Option<TopLists> {
         self.state().top.lists()
     }
 }

@@ -6,10 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
+use std::ops::AddAssign;
 use std::time::{Duration, Instant};
 
 use ids::SessionId;
-use serde_json::{Value, json};
+use serde::Serialize;
 use status::top::{BYTES_PER_REQUEST, SAMPLE_INTERVAL, TopSamples, TopSketch, subtrees};
 
 /// The period over which samples are summed.
@@ -26,6 +27,43 @@ const WHOLE_TREE: &[u8] = b"/";
 #[derive(Default)]
 pub(crate) struct TopWindow {
     polls: VecDeque<(Instant, TopSamples)>,
+}
+
+/// The busiest paths and clients, the busiest first.
+#[derive(Serialize)]
+pub(crate) struct TopLists {
+    pub paths: Vec<PathRow>,
+    clients: Vec<ClientRow>,
+}
+
+/// The load on one znode, or on a subtree if the path ends with `/*`.
+#[derive(Serialize)]
+pub(crate) struct PathRow {
+    pub path: String,
+    #[serde(flatten)]
+    pub rates: Rates,
+}
+
+#[derive(Serialize)]
+struct ClientRow {
+    session: String,
+    peer: String,
+    #[serde(flatten)]
+    rates: Rates,
+}
+
+/// An estimated load per second.
+#[derive(Clone, Copy, Serialize)]
+pub(crate) struct Rates {
+    requests: f64,
+    bytes: f64,
+}
+
+impl AddAssign for Rates {
+    fn add_assign(&mut self, other: Rates) {
+        self.requests += other.requests;
+        self.bytes += other.bytes;
+    }
 }
 
 /// The sampled totals of one path or client.
@@ -68,11 +106,10 @@ impl TopWindow {
         }
     }
 
-    /// Returns the top paths and clients, with rates per second.
-    pub(crate) fn lists(&self) -> Value {
-        let (Some((first, _)), Some((last, _))) = (self.polls.front(), self.polls.back()) else {
-            return Value::Null;
-        };
+    /// Returns the top paths and clients, or `None` before the first poll.
+    pub(crate) fn lists(&self) -> Option<TopLists> {
+        let (first, _) = self.polls.front()?;
+        let (last, _) = self.polls.back()?;
         let seconds = last.duration_since(*first).as_secs_f64().max(1.0);
 
         let mut paths = Loads::new();
@@ -92,10 +129,15 @@ impl TopWindow {
 
         let paths = top_paths(&paths, &sums);
 
-        let path_json = |path: String| json!({ "path": path });
-        let client_json =
-            |session: SessionId| json!({ "session": session.to_string(), "peer": peers[&session].to_string() });
-        json!({ "paths": rows(paths, seconds, path_json), "clients": rows(clients, seconds, client_json) })
+        let client_row = |session: SessionId, rates| ClientRow {
+            session: session.to_string(),
+            peer: peers[&session].to_string(),
+            rates,
+        };
+        Some(TopLists {
+            paths: rows(paths, seconds, |path, rates| PathRow { path, rates }),
+            clients: rows(clients, seconds, client_row),
+        })
     }
 }
 
@@ -153,8 +195,8 @@ fn add_sketch<'s, K, Q: Hash + Eq>(loads: &mut Loads<Q>, sketch: &'s TopSketch<K
     }
 }
 
-/// Returns the busiest keys with their estimated rates. `describe` returns the fields that identify a key.
-fn rows<K>(loads: impl IntoIterator<Item = (K, Load)>, seconds: f64, describe: impl Fn(K) -> Value) -> Vec<Value> {
+/// Returns a row for each of the busiest keys, with its estimated rates.
+fn rows<K, R>(loads: impl IntoIterator<Item = (K, Load)>, seconds: f64, row: impl Fn(K, Rates) -> R) -> Vec<R> {
     let mut busiest: Vec<(K, Load)> = loads.into_iter().collect();
     busiest.sort_unstable_by_key(|(_, load)| Reverse(load.weight()));
     busiest.truncate(ROWS_MAX);
@@ -162,10 +204,11 @@ fn rows<K>(loads: impl IntoIterator<Item = (K, Load)>, seconds: f64, describe: i
     let rate = |sampled: u64| (sampled as f64 * f64::from(SAMPLE_INTERVAL) / seconds).round();
     let mut rows = Vec::new();
     for (key, load) in busiest {
-        let mut row = describe(key);
-        row["requests"] = json!(rate(load.requests));
-        row["bytes"] = json!(rate(load.bytes));
-        rows.push(row);
+        let rates = Rates {
+            requests: rate(load.requests),
+            bytes: rate(load.bytes),
+        };
+        rows.push(row(key, rates));
     }
     rows
 }
