@@ -9,6 +9,9 @@
 //! ```
 //!
 //! `access` decides what the identities permit.
+//!
+//! Invariant: the server's log names a `digest` user only if the server knows its password. Any other name may be a
+//! misplaced password, and the web page shows the log's warnings to its visitors.
 
 use std::net::{AddrParseError, IpAddr};
 
@@ -18,11 +21,11 @@ use config::{Audit, Auth};
 use http::owner_proof::Challenge;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
-use security::auth::{AuthOutcome, authenticate};
+use security::auth::{AuthOutcome, authenticate, digest_user};
 use security::login;
 use sha2::{Digest as _, Sha256};
 use status::report::java_address;
-use tree::acl::Identity;
+use tree::acl::{Acl, Identity};
 
 use crate::tls::{Certificate, Peer};
 
@@ -49,6 +52,14 @@ pub(super) struct Caller {
     pub identities: Vec<Identity>,
     /// `user:password` of a `digest` or `Basic` header.
     pub password: Option<String>,
+    digest_user: Option<DigestUser>,
+}
+
+/// The user in `user:password`.
+struct DigestUser {
+    name: String,
+    /// Whether the password is the super user's, or one in the ACL of `/zookeeper/config`.
+    is_verified: bool,
 }
 
 impl Caller {
@@ -60,6 +71,7 @@ impl Caller {
             is_owner: false,
             identities: Vec::new(),
             password: None,
+            digest_user: None,
         };
         if let Certificate::Identity(subject) = &peer.certificate {
             caller.identities.push(Identity::new("x509", subject));
@@ -92,30 +104,36 @@ impl Caller {
         self.identities.iter().any(|identity| &*identity.scheme == scheme)
     }
 
-    /// Formats the caller's identities and address for logs, without password hashes.
+    /// Lets the log name the caller's `digest` user, if `config_acl` has an entry with its password.
+    pub(super) fn verify_digest_user(&mut self, config_acl: &[Acl]) {
+        let is_callers = |entry: &Acl| self.identities.contains(&Identity::new("digest", &entry.id));
+        let is_listed = config_acl.iter().any(is_callers);
+        if let Some(user) = &mut self.digest_user {
+            user.is_verified |= is_listed;
+        }
+    }
+
+    /// Formats the caller's identities and address for the server's log.
     ///
     /// Each name is prefixed with its scheme, because any caller can choose a `digest` name such as `super`.
     pub(super) fn names(&self) -> String {
-        self.format_names(true)
+        self.format_names(self.digest_user.as_ref().filter(|user| user.is_verified))
     }
 
-    /// Formats the caller like [`names`](Caller::names), but with `digest` users only if the audit log lists them.
+    /// Formats the caller for the audit log, which lists either all `digest` users or none.
     pub(super) fn audit_names(&self, audit: &Audit) -> String {
-        self.format_names(audit.lists_digests)
+        self.format_names(self.digest_user.as_ref().filter(|_| audit.lists_digests))
     }
 
-    fn format_names(&self, with_digest_users: bool) -> String {
+    fn format_names(&self, digest_user: Option<&DigestUser>) -> String {
         let mut names = Vec::new();
         if self.is_owner {
             names.push("owner".to_owned());
         }
         for Identity { scheme, id } in &self.identities {
             match &**scheme {
-                "digest" if with_digest_users => {
-                    let user = id.split(':').next().unwrap_or_default();
-                    names.push(format!("digest:{user}"));
-                }
-                "digest" | "ip" => {}
+                "digest" => names.extend(digest_user.map(|user| format!("digest:{}", user.name))),
+                "ip" => {}
                 "super" => names.push("super".to_owned()),
                 _ => names.push(format!("{scheme}:{id}")),
             }
@@ -157,6 +175,11 @@ impl Caller {
         let AuthOutcome::Added(identities) = authenticate(auth, "digest", Some(password.as_bytes())) else {
             return None;
         };
+        let digest = identities.iter().find(|identity| &*identity.scheme == "digest")?;
+        self.digest_user = digest_user(auth.digest_algorithm, &digest.id).map(|name| DigestUser {
+            name: name.to_owned(),
+            is_verified: identities.iter().any(|identity| &*identity.scheme == "super"),
+        });
         self.identities.extend(identities);
         self.password = Some(password.to_owned());
         Some(())

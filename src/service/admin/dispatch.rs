@@ -77,7 +77,9 @@ impl Connection {
                 _ => None,
             },
         };
-        if let Err(denied) = authorize(admin, config, &attempt, access).await {
+        let authorization = authorize(admin, config, &attempt, access).await;
+        caller.verify_digest_user(&admin.access.config_acl());
+        if let Err(denied) = authorization {
             return reject(config, route, access, &caller, &denied);
         }
         // Other callers must not be able to interrupt a backup by opening connections.

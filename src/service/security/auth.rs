@@ -74,6 +74,23 @@ fn digest_identities(settings: &Auth, auth: &[u8]) -> Vec<Identity> {
     identities
 }
 
+/// Returns the user name in the id of a `digest` identity, or `None` if its credentials had no password. The name is
+/// then all that the client has sent, which is probably a password without its user.
+pub fn digest_user(algorithm: DigestAlgorithm, id: &str) -> Option<&str> {
+    let (user, hash) = id.split_once(':')?;
+    let with_colon = &id[..=user.len()];
+    let is_hash_of = |text: &str| hash_base64(algorithm, text.as_bytes()) == hash;
+    let lacks_password = is_hash_of(user) || is_hash_of(with_colon);
+    (!lacks_password).then_some(user)
+}
+
+/// Returns whether `scheme` is the name of a scheme. Any other text from a client may be a misplaced password, and must
+/// not be logged.
+pub fn is_scheme(scheme: &str) -> bool {
+    let schemes = ["auth", "digest", "ensemble", "ip", "sasl", "super", "world", "x509"];
+    schemes.contains(&scheme)
+}
+
 /// Returns whether the ensemble check is skipped because the server or the client has no ensemble name.
 pub fn is_ensemble_unnamed(names: &[Box<str>], auth: Option<&[u8]>) -> bool {
     names.is_empty() || auth.is_none_or(<[u8]>::is_empty)
@@ -130,6 +147,18 @@ mod tests {
             authenticate(&settings(), "digest", Some(b"bob:pw")),
             AuthOutcome::Added(expected)
         );
+    }
+
+    #[test]
+    fn credentials_without_a_password_have_no_user() {
+        let user_of = |credentials: &str| {
+            let identity = digest_identities(&settings(), credentials.as_bytes()).pop().unwrap();
+            digest_user(DigestAlgorithm::Sha1, &identity.id).map(str::to_owned)
+        };
+        assert_eq!(user_of("bob:pw").as_deref(), Some("bob"));
+        assert_eq!(user_of("bob:p:w").as_deref(), Some("bob"));
+        assert_eq!(user_of("hunter2"), None);
+        assert_eq!(user_of("hunter2:"), None);
     }
 
     #[test]

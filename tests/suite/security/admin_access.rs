@@ -2,6 +2,7 @@
 
 mod administrators;
 pub(crate) mod owner;
+mod passwords;
 mod protected;
 
 use std::collections::BTreeMap;
@@ -541,7 +542,7 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
     });
     let log = server.log();
     assert!(log.contains("log request failed"), "{log}");
-    assert!(log.contains("backup,127.0.0.1"), "{log}");
+    assert!(log.contains(r#"user="super,digest:super,127.0.0.1""#), "{log}");
     assert!(!log.contains("hunter2"), "{log}");
 }
 

@@ -133,14 +133,21 @@ pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change
         change.user = caller.password.clone().unwrap_or_default();
     }
     let path = change.target();
-    let user = change.user.split(':').next().unwrap_or_default().to_owned();
+    // No part of the form's credentials is logged, because any part may be a password. The audit log names the user.
+    let has_credentials = !change.user.is_empty();
 
     let problem = apply(admin, change).await.err().map(|error| error.to_string());
 
     let caller = caller.names();
     match &problem {
-        None => tracing::info!(path, user, caller, "znode changed from the web page"),
-        Some(problem) => tracing::warn!(path, user, caller, problem, "change from the web page failed"),
+        None => tracing::info!(path, has_credentials, caller, "znode changed from the web page"),
+        Some(problem) => tracing::warn!(
+            path,
+            has_credentials,
+            caller,
+            problem,
+            "change from the web page failed"
+        ),
     }
     json!({ "problem": problem })
 }

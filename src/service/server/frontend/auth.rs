@@ -14,7 +14,7 @@ use proto::proxy_protocol::Header;
 use proto::record::{AuthPacket, SaslRequest};
 use runtime::clock;
 use rustls::pki_types::CertificateDer;
-use security::auth::{AuthOutcome, authenticate, is_ensemble_unnamed};
+use security::auth::{AuthOutcome, authenticate, is_ensemble_unnamed, is_scheme};
 use security::login::{self, SaslState, SaslStep};
 use tls::name;
 use tree::acl::Identity;
@@ -26,9 +26,6 @@ use super::connection::tls::TlsRejection;
 use super::pipeline::RequestContext;
 use super::responder::Responder;
 use kerberos::{KerberosVerifier, VerifyRequest, VerifyResult};
-
-/// Maximum number of characters of an unknown scheme that are logged.
-const SCHEME_SHOWN_MAX: usize = 32;
 
 /// Why a verified certificate does not admit its client.
 #[derive(Debug, thiserror::Error)]
@@ -112,9 +109,12 @@ impl Authenticator {
             }
             AuthOutcome::Cleared => client.conn.credentials_mut().clear_identities(),
             AuthOutcome::Failed => {
-                let scheme: String = scheme.chars().take(SCHEME_SHOWN_MAX).collect();
-                let reason =
-                    format!("scheme {scheme:?} is not enabled or the credentials are invalid; closing the connection");
+                let problem = if is_scheme(scheme) {
+                    format!("scheme {scheme:?} is not enabled or the credentials are invalid")
+                } else {
+                    "the scheme is unknown; credentials start with one, as in digest:USER:PASSWORD".to_owned()
+                };
+                let reason = format!("{problem}; closing the connection");
                 self.log_failure(client.conn.peer(), "authentication failed", &reason);
                 return reply(client, request, Code::AuthFailed, None);
             }

@@ -92,8 +92,10 @@ pub(crate) fn log_execution(
         return;
     };
     let identities = identities(caller);
+    // Nothing has verified the name of a `digest` user, so it may be a part of a password.
     let users: Vec<&str> = identities
         .iter()
+        .filter(|identity| &*identity.scheme != "digest")
         .map(|identity| settings.schemes.user_name(identity))
         .collect();
     tracing::info!(ip = %caller.ip, ?users, operation, target, "executing a control request from another member");
@@ -141,7 +143,7 @@ fn audit_control(
         return;
     };
     let identities = identities(caller);
-    let user = user_names(&identities, audit, &settings.schemes);
+    let user = user_names(&identities, audit, settings);
     let event = AuditEvent {
         session: Some(SessionId::new(caller.session)),
         user: &user,

@@ -15,11 +15,11 @@ use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use proto::record as wire;
 use security::audit::{AuditBatch, AuditEvent, AuditOutcome, LastText, OWN_USER};
+use security::auth::{digest_user, is_scheme};
 use status::report::java_address;
 use tree::acl::{AclEntry, Identity, letters};
 use tree::apply::OpResult;
 use tree::request::{CreateKind, Request};
-use tree::scheme::Schemes;
 use tree::txn::{Txn, TxnOp};
 
 use crate::frontend::context::Context;
@@ -94,7 +94,7 @@ impl Auditor {
             return;
         };
 
-        let users = user_names(&write.identities, audit, &settings.schemes);
+        let users = user_names(&write.identities, audit, settings);
         let ip = self.last_ip.get(write.ip, java_address);
         let executed = match applied {
             Some((txn, result)) if is_success(result) => Some(&txn.op),
@@ -192,19 +192,32 @@ impl<'r> AuditFields<'r> {
     }
 }
 
+/// The text that replaces a part of an ACL entry, as in the reply to a getACL.
+const MASK: &str = "x";
+
+/// Formats an entry without the parts that are a password's hash, or where clients put a password by mistake.
 fn acl_text(entry: &AclEntry<'_>) -> String {
+    let letters = letters(entry.perms);
     let scheme = entry.scheme.unwrap_or("null");
     let id = entry.id.unwrap_or("null");
-    format!("{scheme}:{id}:{}", letters(entry.perms))
+    match (scheme, id.split_once(':')) {
+        ("ip" | "x509", _) | ("world" | "sasl", None) => format!("{scheme}:{id}:{letters}"),
+        ("digest" | "sasl", Some((user, _))) => format!("{scheme}:{user}:{MASK}:{letters}"),
+        // The server ignores this id.
+        ("auth", _) => format!("auth::{letters}"),
+        _ if is_scheme(scheme) => format!("{scheme}:{MASK}:{letters}"),
+        _ => format!("{MASK}:{MASK}:{letters}"),
+    }
 }
 
 /// Returns a client's user names, separated by commas.
-pub(crate) fn user_names<'i>(identities: &'i [Identity], settings: &Audit, schemes: &Schemes) -> Cow<'i, str> {
-    let mut names = identities
-        .iter()
-        .filter(|identity| settings.lists_digests || &*identity.scheme != "digest")
-        .map(|identity| schemes.user_name(identity))
-        .filter(|name| !name.is_empty());
+pub(crate) fn user_names<'i>(identities: &'i [Identity], audit: &Audit, settings: &FrontendSettings) -> Cow<'i, str> {
+    let name_of = |identity: &'i Identity| match &*identity.scheme {
+        "digest" if audit.lists_digests => digest_user(settings.auth.digest_algorithm, &identity.id),
+        "digest" => None,
+        _ => Some(settings.schemes.user_name(identity)),
+    };
+    let mut names = identities.iter().filter_map(name_of).filter(|name| !name.is_empty());
     let mut joined = Cow::Borrowed(names.next().unwrap_or_default());
     for name in names {
         joined.to_mut().extend([",", name]);
