@@ -2,6 +2,7 @@
 
 pub(crate) mod admin_access;
 mod audit;
+mod quotas;
 mod revoked;
 mod sasl;
 mod session_passwords;

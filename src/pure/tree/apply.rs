@@ -268,7 +268,8 @@ impl Applier<'_> {
         if !self.effects.skips_changes() {
             let acl = self.store.acls().list(acl);
             let parent_acl = self.store.acl_of(parent);
-            self.effects.push(ChangeKind::Created, node_path, acl, Some(parent_acl));
+            self.effects
+                .push(self.store, ChangeKind::Created, node_path, acl, Some(parent_acl));
         }
     }
 
@@ -335,7 +336,7 @@ impl Applier<'_> {
         if let Some(acl) = last_acl {
             let parent_acl = self.store.acl_of(parent);
             self.effects
-                .push(ChangeKind::Deleted, node_path, &acl, Some(parent_acl));
+                .push(self.store, ChangeKind::Deleted, node_path, &acl, Some(parent_acl));
         }
         OpResult::Deleted
     }
@@ -384,8 +385,13 @@ impl Applier<'_> {
 
         self.quotas.on_resized(self.store, &txn.path, old_len, data.len());
         if !self.effects.skips_changes() {
-            self.effects
-                .push(ChangeKind::DataChanged, &txn.path, self.store.acl_of(id), None);
+            self.effects.push(
+                self.store,
+                ChangeKind::DataChanged,
+                &txn.path,
+                self.store.acl_of(id),
+                None,
+            );
         }
         Some(stat)
     }

@@ -10,7 +10,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::acl::AclList;
+use crate::node_ref::NodeRef;
 use crate::path;
+use crate::quota::target;
+use crate::store::NodeStore;
 
 /// The number of children from which a parent is reported as *wide*, again at each power of two. With names of 60
 /// bytes, this many children fill the largest reply that a Java client accepts by default.
@@ -38,6 +41,8 @@ pub struct NodeChange<'e> {
     pub acl: &'e AclList,
     /// The parent's ACL. Equal to `acl` if the change does not affect the parent.
     pub parent_acl: &'e AclList,
+    /// For a quota's limits or stats node, the ACL of the quota's target.
+    pub target_acl: Option<&'e AclList>,
 }
 
 impl<'e> NodeChange<'e> {
@@ -65,6 +70,7 @@ struct Record {
     path_end: usize,
     acl: AclList,
     parent_acl: Option<AclList>,
+    target_acl: Option<AclList>,
 }
 
 /// A node whose number of children has just reached a large power of two.
@@ -129,6 +135,7 @@ impl Effects {
                 path,
                 acl: &record.acl,
                 parent_acl,
+                target_acl: record.target_acl.as_ref(),
             }
         })
     }
@@ -161,17 +168,26 @@ impl Effects {
     }
 
     /// Records a change, unless changes are skipped. `parent_acl` is `None` if the parent is not affected.
-    pub(crate) fn push(&mut self, kind: ChangeKind, path: &str, acl: &AclList, parent_acl: Option<&AclList>) {
+    pub(crate) fn push(
+        &mut self,
+        store: &NodeStore,
+        kind: ChangeKind,
+        path: &str,
+        acl: &AclList,
+        parent_acl: Option<&AclList>,
+    ) {
         if self.skips_changes {
             return;
         }
         self.paths.push_str(path);
         let path_end = self.paths.len();
+        let target = target::find(path, |candidate| NodeRef::find(store, candidate));
         self.records.push(Record {
             kind,
             path_end,
             acl: acl.clone(),
             parent_acl: parent_acl.cloned(),
+            target_acl: target.map(|target| target.acl().clone()),
         });
     }
 

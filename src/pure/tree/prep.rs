@@ -26,12 +26,13 @@ use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
 use probe::Probe;
 
-use crate::acl::Identity;
+use crate::acl::{Identity, perms};
 use crate::code::Code;
 use crate::java::crashes_java;
 use crate::node_hashes::NodeHashes;
 use crate::overlay::NodeState;
 use crate::path;
+use crate::quota::target;
 use crate::request::Request;
 use crate::scheme::Schemes;
 use crate::session::SessionState;
@@ -118,6 +119,15 @@ impl PrepContext<'_> {
     fn check_permission(&self, tree: &Tree, state: &NodeState, wanted: i32) -> Result<(), Code> {
         let is_allowed = self.settings.schemes.allow(state.acl(tree), wanted, self.identities);
         if is_allowed { Ok(()) } else { Err(Code::NoAuth) }
+    }
+
+    /// Checks that the connection may read the quota's target, if `path` is that of a limits or stats node.
+    #[inline]
+    fn check_quota_target(&self, pending: &PendingState, tree: &Tree, path: &str) -> Result<(), Code> {
+        match target::find(path, |candidate| pending.lookup(tree, candidate)) {
+            Some(target) => self.check_permission(tree, &target.state, perms::READ),
+            None => Ok(()),
+        }
     }
 }
 

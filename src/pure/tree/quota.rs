@@ -7,9 +7,12 @@
 //! A path is *covered* if it has a quota. Invariant: a path is covered if and only if its limits node exists, except
 //! that the root is never covered. Updating usage never changes the stats node's stat.
 //!
+//! Every access to a limits or stats node also needs READ on the quota's [`target`].
+//!
 //! ZooKeeper crashes on unparsable text. Here, unparsable limits mean no limits, and unparsable usage means zero.
 
 pub(crate) mod paths;
+pub(crate) mod target;
 pub(crate) mod usage;
 
 use alloc::collections::BTreeMap;

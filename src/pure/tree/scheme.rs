@@ -73,6 +73,13 @@ impl Schemes {
         is_super || granting().any(|entry| self.matches_any(entry, identities))
     }
 
+    /// Returns whether `identities` may read a node with `acl`. A quota's node also has the ACL of its target.
+    #[inline]
+    pub fn allow_read(&self, acl: &[Acl], target_acl: Option<&AclList>, identities: &[Identity]) -> bool {
+        let allows = |acl: &[Acl]| self.allow(acl, perms::READ, identities);
+        allows(acl) && target_acl.is_none_or(|acl| allows(acl))
+    }
+
     /// Returns whether `entry` applies to any of the `identities`.
     fn matches_any(&self, entry: &Acl, identities: &[Identity]) -> bool {
         let Some(provider) = self.provider(&entry.scheme) else {

@@ -44,6 +44,8 @@ pub struct Notification<'a> {
     pub path: &'a str,
     /// The ACL to check. A watcher without READ must not be notified.
     pub acl: &'a AclList,
+    /// For a quota's node, the ACL of the quota's target, in which the watcher needs READ too.
+    pub target_acl: Option<&'a AclList>,
 }
 
 /// One of the path lists in a setWatches request.

@@ -214,7 +214,7 @@ async fn metrics(admin: &AdminState, caller: &Caller) -> AdminResponse {
     let Some(report) = Viewer::new(admin, caller).report(FourLetterCommand::Mntr).await else {
         return not_responding();
     };
-    let text = samples::prometheus_text(&report.gauges, &report.metrics);
+    let text = samples::prometheus_text(&report.gauges_with_quotas(), &report.metrics);
     AdminResponse::new(StatusCode::OK, prometheus::CONTENT_TYPE, text)
 }
 

@@ -264,7 +264,7 @@ pub(super) fn leader(_: &AdminState, report: &StatusReport) -> Fields {
 /// Returns the values of `mntr`, as JSON numbers where possible.
 pub(super) fn monitor(admin: &AdminState, report: &StatusReport) -> Fields {
     let has_prometheus = admin.config.local.admin.metrics.is_some();
-    let text = mntr::text(&report.gauges, &report.metrics, has_prometheus);
+    let text = mntr::text(&report.gauges_with_quotas(), &report.metrics, has_prometheus);
 
     let mut fields = Map::new();
     for (name, value) in text.lines().filter_map(families::parse_line) {

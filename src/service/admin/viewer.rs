@@ -17,7 +17,6 @@ use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
 use status::visibility::{Reach, ReachQuery};
 use tokio::time::timeout;
-use tree::acl::{AclList, perms};
 
 use crate::access::{is_administrator, meets_client_port_rules};
 use crate::caller::Caller;
@@ -42,16 +41,16 @@ impl<'r> Viewer<'r> {
         }
     }
 
-    /// Queries the server's status, without the watches, ephemerals and namespaces that the caller may not see. Returns
+    /// Queries the server's status, without the watches, ephemerals and metrics that the caller may not see. Returns
     /// `None` if the server does not respond.
     pub(super) async fn report(&self, command: FourLetterCommand) -> Option<StatusReport> {
         let mut report = query_status(self.admin, command).await?;
         if is_administrator(self.config(), self.caller, &report.config_acl) {
             return Some(report);
         }
-        if !self.may_list(&report.root_acl) {
-            report.hide_namespaces();
-        }
+        let is_admitted = meets_client_port_rules(&self.config().local, self.caller).is_ok();
+        let identities = is_admitted.then_some(&*self.caller.identities);
+        report.hide_metrics(identities, &schemes(self.config()));
 
         let reaches = timeout(SCAN_TIMEOUT, self.reaches(report.paths())).await.ok()??;
         let refused = reaches.into_iter().filter(|(_, reach)| reach.is_refused());
@@ -99,12 +98,6 @@ impl<'r> Viewer<'r> {
 
     fn sees_all(&self) -> bool {
         is_administrator(self.config(), self.caller, &self.admin.access.config_acl())
-    }
-
-    /// Whether the client port would list the top-level znodes for the caller.
-    fn may_list(&self, root_acl: &AclList) -> bool {
-        let is_admitted = meets_client_port_rules(&self.config().local, self.caller).is_ok();
-        is_admitted && schemes(self.config()).allow(root_acl, perms::READ, &self.caller.identities)
     }
 
     /// Returns the caller's reach on each path, or `None` if the server is stopping or overloaded.

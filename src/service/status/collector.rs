@@ -10,7 +10,7 @@ use ids::{Millis, SessionId};
 use tree::watch::WatcherId;
 
 use crate::command::FourLetterCommand;
-use crate::mntr::{self, QuotaSums};
+use crate::mntr;
 use crate::roles::{Expiries, FrontendStatus};
 use crate::scan::{Row, Scan, SessionScope};
 use crate::status_report::StatusReport;
@@ -30,7 +30,6 @@ pub struct Collector {
     by_path: BTreeMap<(FrontendIndex, String), Vec<(WatcherId, SessionId)>>,
     ephemerals: BTreeMap<String, SessionId>,
     expiries: BTreeMap<SessionId, (SessionScope, Millis)>,
-    quotas: QuotaSums,
 }
 
 impl Collector {
@@ -43,7 +42,6 @@ impl Collector {
             by_path: BTreeMap::new(),
             ephemerals: BTreeMap::new(),
             expiries: BTreeMap::new(),
-            quotas: QuotaSums::default(),
         }
     }
 
@@ -111,7 +109,7 @@ impl Collector {
                 self.ephemerals.insert(path, owner);
             }
             Row::Session(session, timeout_ms) => self.report.known_sessions.push((session, timeout_ms)),
-            Row::Quota(path, limits, usage) => self.quotas.add(&path, &limits, &usage),
+            Row::Quota(quota) => self.report.quotas.push(quota),
             Row::Expiry(scope, session, due) => {
                 self.expiries.insert(session, (scope, due));
             }
@@ -156,7 +154,6 @@ impl Collector {
 
         if self.command == FourLetterCommand::Mntr {
             mntr::insert_open_descriptors(&mut report.gauges);
-            self.quotas.write(&mut report.gauges);
         }
         report
     }

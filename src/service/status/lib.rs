@@ -5,6 +5,7 @@ pub mod command;
 pub mod host;
 pub mod identity;
 pub mod mntr;
+pub mod quota;
 pub mod refusal;
 pub mod report;
 pub mod roles;

@@ -28,7 +28,7 @@ pub(crate) const QUOTA_METRICS: [&str; 4] = [
 ];
 
 /// Quota metrics have a namespace, which is a name prefix in `mntr` and a label here.
-pub(crate) const NAMESPACE_SUFFIX: &str = "_per_namespace";
+const NAMESPACE_SUFFIX: &str = "_per_namespace";
 const US_PER_SECOND: f64 = 1e6;
 
 /// Has one sample for each certificate. `mntr` leaves it out, because agents cannot parse a subject in a name.

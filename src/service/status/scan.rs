@@ -9,11 +9,11 @@ use std::net::SocketAddr;
 
 use ids::{Millis, SessionId};
 use runtime::work::{self, Slice};
-use tree::quota::{LIMITS, ROOT, STATS};
 use tree::session::SessionTracker;
 use tree::tree::Tree;
 use tree::watch::WatcherId;
 
+use crate::quota::QuotaStatus;
 use crate::report::ConnStatus;
 
 /// A table, and the slot or key at which its next page starts.
@@ -63,8 +63,8 @@ pub enum Row {
     Ephemeral(SessionId, String),
     /// A session and its timeout in ms.
     Session(SessionId, i32),
-    /// A path, and the texts of its quota's limits and usage.
-    Quota(String, Vec<u8>, Vec<u8>),
+    /// A quota.
+    Quota(QuotaStatus),
     /// A session and its expiry time.
     Expiry(SessionScope, SessionId, Millis),
 }
@@ -115,7 +115,8 @@ impl Page {
         // The root's quota is reported, although the tree does not enforce it.
         let root = first.is_empty().then_some("");
         let paths = root.into_iter().chain(tree.quotas_from(first));
-        Page::fill(paths.map(|path| (Scan::Quotas(path.to_owned()), Row::of_quota(tree, path))))
+        let row = |path| QuotaStatus::read(tree, path).map(Row::Quota);
+        Page::fill(paths.map(|path| (Scan::Quotas(path.to_owned()), row(path))))
     }
 
     /// Reads a page of [`Scan::Expiries`].
@@ -127,21 +128,10 @@ impl Page {
 }
 
 impl Row {
-    /// Reads the quota of `path`. Returns `None` if it has no limits.
-    fn of_quota(tree: &Tree, path: &str) -> Option<Row> {
-        let read = |name| {
-            let node = tree.get(&format!("{ROOT}{path}/{name}"))?;
-            Some(node.data().map_or(Vec::new(), |data| data.as_slice().to_vec()))
-        };
-        let limits = read(LIMITS)?;
-        let usage = read(STATS).unwrap_or_default();
-        Some(Row::Quota(path.to_owned(), limits, usage))
-    }
-
     fn text_len(&self) -> usize {
         match self {
             Row::Watch(.., path) | Row::Ephemeral(_, path) => path.len(),
-            Row::Quota(path, limits, usage) => path.len() + limits.len() + usage.len(),
+            Row::Quota(quota) => quota.path.len() + quota.limits.len() + quota.usage.len(),
             Row::Connection(_) | Row::Timeout(..) | Row::Watcher(..) | Row::Session(..) | Row::Expiry(..) => 0,
         }
     }

@@ -4,6 +4,8 @@ use ids::{SessionId, Zxid};
 use metrics::Metrics;
 use tree::acl::AclList;
 
+use crate::mntr::QuotaSums;
+use crate::quota::QuotaStatus;
 use crate::refusal::WriteRefusal;
 use crate::report::ServerSummary;
 use crate::roles::{FrontendStatus, Mode, ReplicaStatus};
@@ -33,8 +35,10 @@ pub struct StatusReport {
     pub config_acl: AclList,
     /// The ACL of the root node.
     pub root_acl: AclList,
-    /// The gauge lines of `mntr`, that is, everything except `metrics`.
+    /// The gauge lines of `mntr`, that is, everything except `quotas` and `metrics`.
     pub gauges: String,
+    /// `mntr`: the quotas.
+    pub quotas: Vec<QuotaStatus>,
     /// The merged metrics of all roles.
     pub metrics: Metrics,
     /// The status of each frontend.
@@ -47,4 +51,17 @@ pub struct StatusReport {
     pub known_sessions: Vec<(SessionId, i32)>,
     /// `hash`: digests of the tree, oldest first.
     pub digests: Vec<(Zxid, u64)>,
+}
+
+impl StatusReport {
+    /// Returns the gauge lines of `mntr`, followed by those of the quotas.
+    pub fn gauges_with_quotas(&self) -> String {
+        let mut sums = QuotaSums::default();
+        for quota in &self.quotas {
+            sums.add(&quota.path, &quota.limits, &quota.usage);
+        }
+        let mut lines = self.gauges.clone();
+        sums.write(&mut lines);
+        lines
+    }
 }

@@ -65,7 +65,7 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
         FourLetterCommand::Cons => report::cons(&connections(status)),
         FourLetterCommand::Crst => "Connection stats reset.\n".to_owned(),
         FourLetterCommand::Srst => "Server stats reset.\n".to_owned(),
-        FourLetterCommand::Mntr => mntr::text(&status.gauges, &status.metrics, options.has_prometheus),
+        FourLetterCommand::Mntr => mntr::text(&status.gauges_with_quotas(), &status.metrics, options.has_prometheus),
         FourLetterCommand::Dump => dump(status, options),
         FourLetterCommand::Wchs => wchs(status),
         FourLetterCommand::Wchc => wchc(status),

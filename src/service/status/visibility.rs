@@ -7,13 +7,12 @@ use std::collections::BTreeSet;
 
 use runtime::request_channel::RequestChannel;
 use runtime::work;
-use tree::acl::Identity;
+use tree::acl::{Identity, perms};
 use tree::code::Code;
 use tree::path::ROOT;
 use tree::scheme::Schemes;
 use tree::tree::Tree;
 
-use crate::samples::NAMESPACE_SUFFIX;
 use crate::status_report::StatusReport;
 
 /// The most components of a path that are checked, which bounds the work for one path. Deeper znodes count as
@@ -111,10 +110,17 @@ impl StatusReport {
         });
     }
 
-    /// Removes the metrics that are named after top-level znodes.
-    pub fn hide_namespaces(&mut self) {
-        self.metrics.clear_namespaces();
-        let lines = self.gauges.split_inclusive('\n');
-        self.gauges = lines.filter(|line| !line.contains(NAMESPACE_SUFFIX)).collect();
+    /// Removes the quotas that a reader may not read. If it may not list the root, removes all metrics that are named
+    /// after top-level znodes. `identities` is `None` if the server would answer none of its reads.
+    pub fn hide_metrics(&mut self, identities: Option<&[Identity]>, schemes: &Schemes) {
+        match identities {
+            Some(identities) if schemes.allow(&self.root_acl, perms::READ, identities) => {
+                self.quotas.retain(|quota| quota.is_readable(identities, schemes));
+            }
+            _ => {
+                self.metrics.clear_namespaces();
+                self.quotas.clear();
+            }
+        }
     }
 }

@@ -350,6 +350,7 @@ impl Entry {
                     kind: EventKind::DataChanged,
                     path: CONFIG.into(),
                     acl: Acl::open(),
+                    target_acl: None,
                 });
             }
         }

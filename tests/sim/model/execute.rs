@@ -203,11 +203,18 @@ impl Caller<'_> {
     /// Returns a znode on which the caller has one of the `wanted` permissions.
     fn permitted<'s>(self, state: &'s State, path: &str, wanted: i32) -> Result<&'s Znode, i32> {
         let znode = state.get(path).ok_or(NO_NODE)?;
+        self.check_quota_target(state, path)?;
         if self.rights.allow(&znode.acl, wanted) {
             Ok(znode)
         } else {
             Err(NO_AUTH)
         }
+    }
+
+    /// Checks that the caller may read the target, if `path` belongs to a quota.
+    fn check_quota_target(self, state: &State, path: &str) -> Result<(), i32> {
+        let is_allowed = limits::target_acl(state, path).is_none_or(|target| self.rights.allow(target, acl::READ));
+        if is_allowed { Ok(()) } else { Err(NO_AUTH) }
     }
 }
 
@@ -255,6 +262,7 @@ impl Write<'_> {
         };
 
         check_path(&path)?;
+        self.caller.check_quota_target(&self.state, &path)?;
         if self.state.get(&path).is_some() {
             return Err(NODE_EXISTS);
         }
@@ -337,6 +345,7 @@ impl Write<'_> {
         let (parent, _) = split(path);
         self.permitted(parent, acl::DELETE)?;
         let znode = self.state.get(path).ok_or(NO_NODE)?;
+        self.caller.check_quota_target(&self.state, path)?;
         check_version(znode.stat.version, version)?;
         if !znode.children.is_empty() {
             return Err(NOT_EMPTY);

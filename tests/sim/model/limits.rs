@@ -34,6 +34,21 @@ pub struct Limits {
     pub multi_read_bytes: Option<u64>,
 }
 
+/// Returns the ACL of a quota's target, if `path` has the quota's limits or usage. A client needs to read the target for
+/// any access to that znode. The target is the limited znode, or else its nearest ancestor that exists.
+pub(super) fn target_acl<'s>(state: &'s State, path: &str) -> Option<&'s Acl> {
+    let (mut target, name) = path.strip_prefix(QUOTA_ROOT)?.rsplit_once('/')?;
+    if !target.starts_with('/') || ![QUOTA_LIMITS, QUOTA_USAGE].contains(&name) {
+        return None;
+    }
+    loop {
+        if let Some(znode) = state.get(target) {
+            return Some(&znode.acl);
+        }
+        (target, _) = split(target);
+    }
+}
+
 /// What znodes count towards the data limit. ACLs and the member list are left out, so the server counts a little more.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Memory {

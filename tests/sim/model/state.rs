@@ -5,7 +5,7 @@
 use proto::record::Stat;
 use rpds::{RedBlackTreeMap, RedBlackTreeSet};
 
-use super::acl::{self, Acl, AclEntry};
+use super::acl::{self, Acl, AclEntry, Rights};
 use super::limits::{self, Memory};
 use super::request::{Mode, WatchKind};
 use super::{CONFIG, Data, Path, Session, Zxid, join, split};
@@ -101,6 +101,16 @@ pub struct Trigger {
     pub path: Path,
     /// The ACL that decides which connections are notified.
     pub acl: Acl,
+    /// For the znode of a quota, the ACL of its target, which a connection must pass too.
+    pub target_acl: Option<Acl>,
+}
+
+impl Trigger {
+    /// Returns whether a connection with `rights` may be notified.
+    pub fn is_visible(&self, rights: &Rights) -> bool {
+        let allows = |acl| rights.allow(acl, acl::READ);
+        allows(&self.acl) && self.target_acl.as_ref().is_none_or(allows)
+    }
 }
 
 impl Default for State {
@@ -216,6 +226,7 @@ impl State {
             kind,
             path: path.clone(),
             acl,
+            target_acl: limits::target_acl(self, path).cloned(),
         });
         if kind != EventKind::DataChanged {
             let (parent, _) = split(path);
@@ -224,6 +235,7 @@ impl State {
                 kind: EventKind::ChildrenChanged,
                 path: parent.into(),
                 acl: self.znodes[parent].acl.clone(),
+                target_acl: None,
             });
         }
 

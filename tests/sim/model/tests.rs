@@ -143,6 +143,20 @@ fn a_wrong_password_gives_no_rights() {
 }
 
 #[test]
+fn a_quota_needs_the_permission_to_read_its_target() {
+    let mut service = Service::new();
+    let acl = Acl([AclEntry::user(acl::READ, User::Alice)].into());
+    service.send(&Request::one("/q", Action::Create(Create { acl, ..persistent("") })));
+    service.multi([create("/zookeeper/quota/q", ""), create("/zookeeper/quota/q/a", "")]);
+    let limits = |path| create(&quota_path(path, QUOTA_LIMITS), "count=1");
+
+    assert_eq!(service.error(limits("/q")), Some(NO_AUTH));
+    assert_eq!(service.error(limits("/q/a")), Some(NO_AUTH));
+    service.rights.add(User::Alice);
+    assert_eq!(service.error(limits("/q")), None);
+}
+
+#[test]
 fn a_quota_counts_its_root() {
     let mut service = Service::new();
     let usage = quota_path("/q", QUOTA_USAGE);

@@ -5,6 +5,7 @@
 
 mod learn;
 mod operations;
+mod quota_targets;
 
 use std::collections::VecDeque;
 
@@ -205,7 +206,10 @@ impl Generator {
 
     /// Picks a znode, and returns the creates of its quota nodes and their parents. There may be none.
     fn quota_creates(&mut self) -> Vec<Op> {
-        let path = self.model.existing(&mut self.random);
+        let mut path = self.model.existing(&mut self.random);
+        if !quota_targets::may_be_target(&path) {
+            path = "/a".to_owned();
+        }
         let mut ops = Vec::new();
         // Such a quota would cover the multis that set later ones, which ZooKeeper counts differently.
         if self.profile.enforce_quota && path.starts_with("/zookeeper") {
@@ -296,7 +300,7 @@ impl Generator {
         }
     }
 
-    /// Returns a random request that does not break ZooKeeper.
+    /// Returns a random request that does not break ZooKeeper, and leaves the targets of quotas readable.
     fn request(&mut self) -> Request {
         loop {
             let request = Request {
@@ -307,7 +311,7 @@ impl Generator {
             // These must stay intact: an unknown opcode's body has no defined length, and auth is parsed by another
             // part of the server.
             let is_comparable = request.corruption == Corruption::No || !request.op.must_be_sent_alone();
-            if is_comparable && !defect::breaks_zookeeper(&request) {
+            if is_comparable && !defect::breaks_zookeeper(&request) && !quota_targets::may_hide_target(&request) {
                 return request;
             }
         }

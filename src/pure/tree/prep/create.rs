@@ -72,6 +72,7 @@ pub(super) fn create(
 
     let final_path = final_path(requested_path, flags, parent.state.next_child);
     path::validate(&final_path).map_err(|_| Code::BadArguments)?;
+    cx.check_quota_target(pending, tree, &final_path)?;
     let hash = tree.store().nodes().hash_of(&final_path);
     if pending.overlay().exists(tree, &final_path, hash) {
         return Err(Code::NodeExists);

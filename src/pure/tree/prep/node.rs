@@ -31,6 +31,7 @@ pub(super) fn delete(
     cx.check_permission(tree, &parent.state, perms::DELETE)?;
 
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
+    cx.check_quota_target(pending, tree, path)?;
     check_expected_version(node.state.stat.version, version)?;
     if node.state.child_count > 0 {
         return Err(Code::NotEmpty);
@@ -74,6 +75,7 @@ pub(super) fn set_data(
     let path = valid_path(path)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
     cx.check_permission(tree, &node.state, perms::WRITE)?;
+    cx.check_quota_target(pending, tree, path)?;
 
     let new_len = data.map_or(0, <[u8]>::len);
     pending
@@ -124,6 +126,7 @@ pub(super) fn set_acl(
     let acl = pending.fix_up_acl(tree, cx, acl)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
     cx.check_permission(tree, &node.state, perms::ADMIN)?;
+    cx.check_quota_target(pending, tree, path)?;
     let version = next_version(node.state.stat.aversion, version)?;
 
     pending.record_set_acl(tree, cx.zxid, &node, &acl, version);
@@ -146,6 +149,7 @@ pub(super) fn check_version(
     let path = valid_path(path)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
     cx.check_permission(tree, &node.state, perms::READ)?;
+    cx.check_quota_target(pending, tree, path)?;
 
     let version = next_version(node.state.stat.version, version)?;
     Ok(TxnOp::Check {

@@ -153,6 +153,7 @@ impl SubtreeDeletes {
     ) -> Result<(), Code> {
         let node = pending.lookup(tree, &path).expect("a node is found once");
         cx.check_permission(tree, &node.state, perms::DELETE)?;
+        cx.check_quota_target(pending, tree, &path)?;
         if node.state.child_count > 0 {
             return self.find_children(pending, tree, &path, node.state.child_count, steps);
         }

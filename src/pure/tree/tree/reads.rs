@@ -3,18 +3,20 @@
 use alloc::borrow::Cow;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use ids::SessionId;
 
 use super::Tree;
-use crate::acl::{Acl, Identity, perms};
+use crate::acl::{Acl, AclList, Identity, perms};
 use crate::code::Code;
 use crate::node_hashes::NodeHashes;
 use crate::node_ref::NodeRef;
 use crate::path_cursor::PathCursor;
 use crate::path_prefix::PathPrefix;
 use crate::prefetch;
-use crate::read_view::ReadView;
+use crate::quota::target;
+use crate::read_view::{ReadView, Scope};
 use crate::scheme::Schemes;
 use crate::stat::Stat;
 use crate::txn::Txn;
@@ -32,11 +34,28 @@ impl Tree {
     /// `NoNode` or `NoAuth`, checked in that order.
     pub fn readable(&self, path: &str, identities: &[Identity], schemes: &Schemes) -> Result<NodeRef<'_>, Code> {
         let node = self.get(path).ok_or(Code::NoNode)?;
-        if schemes.allow(node.acl(), perms::READ, identities) {
+        let target_acl = self.quota_target_acl(ReadView::CURRENT, path);
+        if schemes.allow_read(node.acl(), target_acl, identities) {
             Ok(node)
         } else {
             Err(Code::NoAuth)
         }
+    }
+
+    /// Returns the ACL of the quota's target if `path` is that of a limits or stats node. Any access to such a node also
+    /// needs READ in that ACL. The view must have the scopes of [`add_read_scopes`](Tree::add_read_scopes).
+    #[inline]
+    pub fn quota_target_acl(&self, view: ReadView, path: &str) -> Option<&AclList> {
+        target::find(path, |candidate| Some(self.get_in(view, candidate)?.acl))
+    }
+
+    /// Adds the scopes that a view opened now needs for the node at `path`, and for checking the permission to read it.
+    pub fn add_read_scopes(&self, path: &str, scopes: &mut Vec<Scope>) {
+        scopes.push(Scope::node(path));
+        target::find(path, |candidate| {
+            scopes.push(Scope::node(candidate));
+            self.get(candidate)
+        });
     }
 
     /// Returns the result of exists. Unlike other reads, it rejects a path that contains NUL instead of reporting
@@ -77,7 +96,9 @@ impl Tree {
     ) -> Result<(Cow<'_, [Acl]>, Stat), Code> {
         let node = self.get_in(view, path).ok_or(Code::NoNode)?;
         let acl: &[Acl] = node.acl;
-        if !schemes.allow(acl, perms::READ | perms::ADMIN, identities) {
+        let target_acl = self.quota_target_acl(view, path);
+        let reads_target = target_acl.is_none_or(|acl| schemes.allow(acl, perms::READ, identities));
+        if !reads_target || !schemes.allow(acl, perms::READ | perms::ADMIN, identities) {
             return Err(Code::NoAuth);
         }
 

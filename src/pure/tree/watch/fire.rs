@@ -30,6 +30,7 @@ struct Trigger<'a> {
     kind: EventKind,
     path: &'a str,
     acl: &'a AclList,
+    target_acl: Option<&'a AclList>,
 }
 
 impl Watches {
@@ -53,6 +54,7 @@ impl Watches {
             kind: EventKind::of(change.kind),
             path: change.path,
             acl: change.acl,
+            target_acl: change.target_acl,
         };
         self.trigger += 1;
         self.fire_list(RegistrationList::Data, trigger, &mut notify);
@@ -71,6 +73,7 @@ impl Watches {
             kind: EventKind::ChildrenChanged,
             path: change.parent_path(),
             acl: change.parent_acl,
+            target_acl: None,
         };
         self.fire_list(RegistrationList::Child, parent_trigger, &mut notify);
     }
@@ -135,12 +138,12 @@ impl Watches {
         let state = &mut self.watchers[watcher as usize];
         if state.last_trigger != self.trigger {
             state.last_trigger = self.trigger;
-            let Trigger { kind, path, acl, .. } = trigger;
             notify(Notification {
                 watcher: WatcherId(watcher),
-                kind,
-                path,
-                acl,
+                kind: trigger.kind,
+                path: trigger.path,
+                acl: trigger.acl,
+                target_acl: trigger.target_acl,
             });
         }
         self.clear_modes(at, ONE_SHOT);

@@ -392,6 +392,7 @@ fn fire(watches: &mut Watches, kind: ChangeKind, path: &str) -> Notified {
         path,
         acl: &acl,
         parent_acl: &acl,
+        target_acl: None,
     };
 
     let mut notified = Notified::default();

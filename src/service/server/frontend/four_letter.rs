@@ -239,6 +239,7 @@ impl<'a> Reporter<'a> {
             config_acl: acl_of(CONFIG),
             root_acl: acl_of(tree::path::ROOT),
             gauges,
+            quotas: Vec::new(),
             ephemerals: Vec::new(),
             known_sessions: Vec::new(),
             digests,

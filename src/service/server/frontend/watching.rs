@@ -18,7 +18,6 @@ use net::buffer::ReplyBuffer;
 use proto::jute::{Record as _, Writer};
 use proto::record::{ReplyHeader, WatcherEvent, xid};
 use runtime::work;
-use tree::acl::perms;
 use tree::effects::{ChangeKind, Effects, NodeChange};
 use tree::scheme::Schemes;
 use tree::watch::{WatcherId, Watches};
@@ -288,7 +287,7 @@ pub(crate) fn send_notification(
     zxid: Zxid,
     schemes: &Schemes,
 ) -> Option<usize> {
-    if !schemes.allow(notification.acl, perms::READ, conn.identities()) {
+    if !schemes.allow_read(notification.acl, notification.target_acl, conn.identities()) {
         return None;
     }
     conn.stats_mut().sent += 1;

@@ -242,7 +242,7 @@ impl<'a> Restoration<'a> {
     }
 
     fn outcome_of(&self, trigger: &Trigger) -> Outcome {
-        if !self.rights.allow(&trigger.acl, acl::READ) {
+        if !trigger.is_visible(&self.rights) {
             return Outcome::Ended;
         }
         Outcome::Reported(Event {

@@ -352,8 +352,7 @@ impl Watcher {
         // learn of that and restores the watch, so a later setWatches may report the change.
         let is_missed = |trigger: &Trigger| {
             let precedes_rewatch = self.gaps.iter().any(|gap| trigger.zxid <= gap.upto);
-            self.gap_of(trigger).is_some()
-                || (precedes_rewatch && !self.confirmed_rights.allow(&trigger.acl, acl::READ))
+            self.gap_of(trigger).is_some() || (precedes_rewatch && !trigger.is_visible(&self.confirmed_rights))
         };
         let is_explained = match self.watches.strongest(&event.path, kinds) {
             Presence::Absent => false,
@@ -387,10 +386,7 @@ impl Watcher {
         for _ in 0..count {
             let trigger = self.queued.pop_front().expect("the caller has counted it");
             let is_watched = self.watches.firing(trigger.kind, &trigger.path) == Presence::Certain;
-            if is_watched
-                && self.confirmed_rights.allow(&trigger.acl, acl::READ)
-                && !self.may_be_hidden(&trigger, history)
-            {
+            if is_watched && trigger.is_visible(&self.confirmed_rights) && !self.may_be_hidden(&trigger, history) {
                 return Err(format!("lost event: {trigger:x?} did not arrive"));
             }
             let remaining = self.uncertain_if_proxied(Presence::Absent);
@@ -403,7 +399,7 @@ impl Watcher {
     fn may_read(&self, trigger: &Trigger) -> bool {
         self.rights_history
             .iter()
-            .any(|(after, rights)| trigger.zxid > *after && rights.allow(&trigger.acl, acl::READ))
+            .any(|(after, rights)| trigger.zxid > *after && trigger.is_visible(rights))
     }
 
     /// Returns whether a gap may hide an event, because its znode is deleted or becomes unreadable in that gap.

@@ -188,3 +188,39 @@ fn odd_quota_nodes_do_no_harm() {
     server.ok(&create("/a/2"));
     server.tree.check();
 }
+
+#[test]
+fn the_target_of_a_quota_includes_prepared_changes() {
+    let mut server = Server::new();
+    server.create_all(&["/zookeeper/quota/a"]);
+    let unreadable = crate::fixture::acl_entry(crate::acl::perms::CREATE, "world", "anyone");
+    let protect = server.prepare(&create_acl("/a", &[unreadable]));
+    let limit = server.prepare(&create("/zookeeper/quota/a/zookeeper_limits"));
+
+    assert_eq!(server.apply(protect).header_code(), 0);
+    assert_eq!(server.apply(limit).header_code(), Code::NoAuth.to_i32());
+}
+
+/// Both passes of a long multiRead must have the same results.
+#[test]
+fn the_target_of_a_quota_does_not_change_in_a_view() {
+    let mut server = Server::new();
+    server.ok(&create("/a"));
+    set_quota(&mut server, "/a/b/c", "count=1");
+    let stats = "/zookeeper/quota/a/b/c/zookeeper_stats";
+    let mut scopes = alloc::vec::Vec::new();
+    server.tree.add_read_scopes(stats, &mut scopes);
+    let view = server.tree.open_view(&scopes);
+
+    let unreadable = crate::fixture::acl_entry(crate::acl::perms::CREATE, "world", "anyone");
+    for request in [
+        set_acl("/a", &[unreadable], ANY_VERSION),
+        create_acl("/a/b", &[unreadable]),
+        create_acl("/a/b/c", &[unreadable]),
+    ] {
+        server.ok(&request);
+        let schemes = &server.settings.schemes;
+        assert!(server.tree.read_acl_in(view, stats, &[], schemes).is_ok());
+        assert_eq!(server.tree.read_acl(stats, &[], schemes).err(), Some(Code::NoAuth));
+    }
+}

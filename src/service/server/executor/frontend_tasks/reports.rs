@@ -69,18 +69,16 @@ async fn answer(
     if command == FourLetterCommand::Dump && generation(&roles.frontend()) != began_in {
         collector.set_incomplete();
     }
-    let hides_namespaces = match requester {
-        Requester::Client(id) => {
-            let mut local = roles.frontend();
-            !local.visibility(id).shows_namespaces(local.context())
-        }
-        Requester::Thread(_) | Requester::Control(_) => false,
+    let visibility = match requester {
+        Requester::Client(id) => Some(roles.frontend().visibility(id)),
+        Requester::Thread(_) | Requester::Control(_) => None,
     };
+    let schemes = roles.frontend().context().settings.schemes.clone();
     let format = roles.frontend().formatter(requester, command, Now::read());
     let finish = move || {
         let mut report = collector.finish();
-        if hides_namespaces {
-            report.hide_namespaces();
+        if let Some(visibility) = visibility {
+            visibility.hide_metrics(&mut report, &schemes);
         }
         format(report)
     };

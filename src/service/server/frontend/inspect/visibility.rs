@@ -1,9 +1,10 @@
 //! Decides which znodes the output of a four-letter command may name: those that its connection could read.
 
 use status::scan::Row;
+use status::status_report::StatusReport;
 use status::visibility::Reach;
 use tree::acl::Identity;
-use tree::path::ROOT;
+use tree::scheme::Schemes;
 
 use crate::frontend::connection::Conn;
 use crate::frontend::context::Context;
@@ -25,9 +26,9 @@ impl Visibility {
         }
     }
 
-    /// Returns whether the client may list the top-level znodes.
-    pub(crate) fn shows_namespaces(&self, context: &Context) -> bool {
-        self.shows(ROOT, context)
+    /// Removes the metrics that the client may not see.
+    pub(crate) fn hide_metrics(&self, report: &mut StatusReport, schemes: &Schemes) {
+        report.hide_metrics(self.identities.as_deref(), schemes);
     }
 
     /// Removes the watches and ephemerals whose paths the client may not see.

@@ -52,7 +52,9 @@ impl Execution<'_> {
 
     /// Returns the reply to a getACL.
     pub(crate) fn acl(self, path: &str) -> LongReply {
-        let view = self.tree.open_view(&[Scope::node(path)]);
+        let mut scopes = Vec::new();
+        self.tree.add_read_scopes(path, &mut scopes);
+        let view = self.tree.open_view(&scopes);
         self.reply(view, Content::Acl(path.into()))
     }
 
@@ -73,7 +75,8 @@ impl Execution<'_> {
         limits: MultiReadLimits,
         recorded: usize,
     ) -> LongReply {
-        let view = self.tree.open_view(&scopes_of(body, extensions));
+        let scopes = scopes_of(self.tree, body, extensions);
+        let view = self.tree.open_view(&scopes);
         let reads = PendingMultiRead::new(xid, body, extensions, limits, recorded);
         self.reply(view, Content::MultiRead(Box::new(reads)))
     }

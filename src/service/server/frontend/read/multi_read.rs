@@ -16,7 +16,6 @@ use proto::jute::{Reader, Record as _};
 use proto::keeper::{Extensions, ReadKind, ReadOp};
 use proto::record::{ReplyHeader, encode_multi_end};
 use runtime::work::{self, slice_len};
-use tree::acl::perms;
 use tree::code::Code;
 use tree::read_view::{ReadView, Scope};
 use tree::stat::Stat;
@@ -48,11 +47,11 @@ const READS_PER_UNIT: u64 = 4;
 const OK: i32 = 0;
 
 /// Returns what the reads of a request need in their view. A malformed read ends the reply, and so this list.
-pub(super) fn scopes_of(body: &[u8], extensions: Extensions) -> Vec<Scope> {
+pub(super) fn scopes_of(tree: &Tree, body: &[u8], extensions: Extensions) -> Vec<Scope> {
     let mut reader = Reader::new(body);
     let mut scopes = Vec::new();
     while let Ok(Some(op)) = ReadOp::next(&mut reader, extensions) {
-        scopes.push(Scope::node(&op.path));
+        tree.add_read_scopes(&op.path, &mut scopes);
         if let Some(filter) = op.kind.filter() {
             scopes.push(listing::scope_of(&op.path, filter));
         }
@@ -136,7 +135,8 @@ impl TreeView<'_> {
             op.encode_header(Code::NoNode.to_i32(), &mut out.writer());
             return Some(0);
         };
-        if !self.schemes.allow(node.acl, perms::READ, self.identities) {
+        let target_acl = self.tree.quota_target_acl(view, &op.path);
+        if !self.schemes.allow_read(node.acl, target_acl, self.identities) {
             op.encode_header(Code::NoAuth.to_i32(), &mut out.writer());
             return Some(0);
         }

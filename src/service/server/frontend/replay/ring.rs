@@ -151,6 +151,7 @@ impl<'r> Outcome<'r> {
             path: &paths[change.path.clone()],
             acl: &acls[change.acl as usize],
             parent_acl: &acls[change.parent_acl as usize],
+            target_acl: change.target_acl.map(|at| &acls[at as usize]),
         })
     }
 
@@ -210,6 +211,8 @@ struct Change {
     acl: u32,
     /// The index of its parent's ACL.
     parent_acl: u32,
+    /// The index of the ACL of its quota's target, if it is a quota's node.
+    target_acl: Option<u32>,
 }
 
 impl Chunk {
@@ -222,11 +225,13 @@ impl Chunk {
             self.paths.push_str(change.path);
             let acl = self.index_of(change.acl);
             let parent_acl = self.index_of(change.parent_acl);
+            let target_acl = change.target_acl.map(|acl| self.index_of(acl));
             self.changes.push(Change {
                 kind: change.kind,
                 path,
                 acl,
                 parent_acl,
+                target_acl,
             });
         }
 

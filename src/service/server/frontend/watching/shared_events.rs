@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ids::Zxid;
 use net::buffer::SHARED_MIN_BYTES;
-use tree::acl::{AclList, perms};
+use tree::acl::AclList;
 use tree::effects::{ChangeKind, NodeChange};
 use tree::scheme::Schemes;
 use tree::watch_fire::{EventKind, Notification};
@@ -139,8 +139,8 @@ impl SharedEvents {
         let run = conn.notifications().run.as_ref();
         let extends_run = run.is_some_and(|run| !run.is_empty() && run.end == frame.start);
         // The client has just received the previous event, so it may read a node with the same ACL.
-        let is_known_readable = extends_run && *repeats_acl;
-        if !is_known_readable && !schemes.allow(notification.acl, perms::READ, conn.identities()) {
+        let is_known_readable = extends_run && *repeats_acl && notification.target_acl.is_none();
+        if !is_known_readable && !schemes.allow_read(notification.acl, notification.target_acl, conn.identities()) {
             return None;
         }
 
