@@ -44,8 +44,9 @@ const PAGE_HEADER: &str = "ringkeeper-page";
 const MARKUP: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
 /// The scripts, concatenated in this order into one module.
-const SCRIPTS: [&str; 15] = [
+const SCRIPTS: [&str; 18] = [
     include_str!("page/words.js"),
+    include_str!("page/names.js"),
     include_str!("page/record.js"),
     include_str!("page/verdict.js"),
     include_str!("page/members.js"),
@@ -58,7 +59,9 @@ const SCRIPTS: [&str; 15] = [
     include_str!("page/recipes.js"),
     include_str!("page/place.js"),
     include_str!("page/tree.js"),
+    include_str!("page/drafts.js"),
     include_str!("page/changes.js"),
+    include_str!("page/scroll.js"),
     include_str!("page/main.js"),
 ];
 

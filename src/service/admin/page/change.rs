@@ -85,9 +85,9 @@ enum ChangeKind {
 enum ChangeError {
     #[error("The ACL does not allow this user to make the change.")]
     NoAuth,
-    #[error("The node was modified in the meantime. Reload it and try again.")]
+    #[error("The node was modified in the meantime. Press Show to reload it. Your input is kept.")]
     BadVersion,
-    #[error("The node was deleted and created again in the meantime. Reload it and try again.")]
+    #[error("The node was deleted and created again in the meantime. Press Show to reload it. Your input is kept.")]
     Replaced,
     #[error("A name cannot contain a slash. Open the parent of the new node, and create it there.")]
     SlashInName,

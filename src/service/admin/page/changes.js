@@ -1,7 +1,8 @@
 // The form that creates, updates and deletes nodes, if the server allows it. Each change is conditional on the displayed czxid and
 // version, so it cannot overwrite a newer change, or apply to another node with the same path.
 //
-// Invariant: the form is enabled only while it holds the displayed node, and no change is in progress.
+// Invariant: the form is enabled only while it holds the displayed node, and no change is in progress. A change is sent only if the
+// Path field also names that node.
 
 /**
  * @typedef {{ create: { name: string, data: string, aversion: number } }
@@ -12,18 +13,11 @@
 class Changes {
   form = find('#change', HTMLFormElement);
   controls = find('#change fieldset', HTMLFieldSetElement);
-  data = find('#change [name=data]', HTMLTextAreaElement);
-  set = find('#change [name=set]', HTMLButtonElement);
-  childName = find('#change [name=name]', HTMLInputElement);
-  childData = find('#change [name=childData]', HTMLTextAreaElement);
   /** Asks before a deletion. It has its own button, which neither a double click nor a held key reaches. */
   confirmation = find('#confirmation', HTMLElement);
-  /** The line break of the displayed data. A text area turns every line break into LF. */
-  lineBreak = '\n';
-  /** @type {Shown | null} The node whose data the editor was filled with. An unsaved edit can be older than the displayed node. */
-  original = null;
-  /** @type {Place | null} The place that is loading again after a change from this form. */
-  refreshing = null;
+  drafts = new Drafts();
+  /** Whether a change is in progress. */
+  isBusy = false;
 
   /** @param {Tree} tree */
   constructor(tree) {
@@ -33,104 +27,144 @@ class Changes {
       event.preventDefault();
       this.createChild();
     });
-    this.set.addEventListener('click', () => this.setData());
-    find('#change [name=delete]', HTMLButtonElement).addEventListener('click', () => (this.confirmation.hidden = false));
-    find('#change [name=cancel]', HTMLButtonElement).addEventListener('click', () => (this.confirmation.hidden = true));
-    find('#change [name=confirm]', HTMLButtonElement).addEventListener('click', () => this.deleteNode());
+    this.form.addEventListener('input', () => this.onInput());
+    this.button('set').addEventListener('click', () => this.setData(this.drafts.current.original));
+    this.button('overwrite').addEventListener('click', () => this.setData(tree.shown));
+    this.button('discard').addEventListener('click', () => this.discardEdit());
+    this.button('delete').addEventListener('click', () => (this.confirmation.hidden = false));
+    this.button('cancel').addEventListener('click', () => (this.confirmation.hidden = true));
+    this.button('confirm').addEventListener('click', () => this.deleteNode());
+    // The browser asks before it reloads or closes the page.
+    addEventListener('beforeunload', (event) => {
+      this.drafts.read();
+      if (this.drafts.unsavedPaths.length) event.preventDefault();
+    });
+    tree.onLoad = () => this.tell('');
     tree.onChange = () => this.follow();
   }
 
-  /** Resets the form when a node begins to load, and when it has loaded. A refresh keeps unsaved input. */
-  follow() {
-    const { shown, place } = this.tree;
-    if (place !== this.refreshing) {
-      this.form.reset();
-      this.original = null;
-    }
-    if (shown) this.refreshing = null;
-    this.controls.disabled = !shown;
-    this.confirmation.hidden = true;
-    say(find('#confirmation span', HTMLElement), `Delete ${place.path}?`);
-    this.tell('');
-    if (shown && !this.hasUnsavedEdit) this.edit(shown);
+  /** @param {string} name */
+  button(name) {
+    return find(`#change [name=${name}]`, HTMLButtonElement);
   }
 
-  /** Loads the node again after a change from this form. */
-  async refresh() {
-    this.refreshing = this.tree.place;
-    await this.tree.load();
+  /** Switches to the tree's node when that begins to load, and when it has loaded. */
+  follow() {
+    const { shown, place: { path } } = this.tree;
+    this.drafts.open(path, shown);
+    this.confirmation.hidden = true;
+    say(find('#edited', HTMLElement), `Data of ${pathText(path)}`);
+    say(find('#confirmation span', HTMLElement), `Delete ${pathText(path)}?`);
+    this.showState();
+  }
+
+  onInput() {
+    const draft = this.drafts.read();
+    const { shown } = this.tree;
+    // An edit that was undone by hand no longer holds on to an older state of the node.
+    if (shown && !draft.isEdited) this.drafts.update(() => draft.resetTo(shown));
+    this.tell('');
+    this.showState();
+  }
+
+  /** Enables the controls that apply, and displays which input is unsaved. */
+  showState() {
+    const { shown } = this.tree;
+    const { current: draft, unsavedPaths } = this.drafts;
+    const hasConflict = shown !== null && draft.conflictsWith(shown);
+    this.controls.disabled = !shown || this.isBusy;
+    this.button('set').disabled = !draft.isEditable || hasConflict;
+    this.button('discard').disabled = !draft.isEdited;
+    find('#conflict', HTMLElement).hidden = !hasConflict;
+
+    const links = unsavedPaths.map((path) => Object.assign(make('a', 'code', pathText(path)), { href: linkTo(path) }));
+    find('#unsaved', HTMLElement).hidden = !links.length;
+    find('#unsaved span', HTMLElement).replaceChildren(...links.flatMap((link, at) => (at ? [', ', link] : [link])));
+    // The editor is hidden with a node that cannot be read, which may have been deleted.
+    const rescued = find('#unsaved pre', HTMLElement);
+    rescued.hidden = !draft.isEdited || !find('#node', HTMLElement).hidden;
+    say(rescued, rescued.hidden ? '' : draft.text);
   }
 
   /**
-   * Offers a node's data for editing, if saving it unchanged would store the same bytes.
-   * @param {Shown} shown
+   * Displays the outcome of a change.
+   * @param {string} text
+   * @param {'' | 'bad'} [level]
    */
-  edit(shown) {
-    const { data, stat } = shown;
-    this.original = shown;
-    const text = data?.text ?? '';
-    const isWholeText = !data || (data.text !== undefined && data.length === stat.length);
-    this.lineBreak = text.includes('\r\n') ? '\r\n' : '\n';
-    this.data.value = text;
-
-    const isEditable = isWholeText && this.editedText === text;
-    if (!isEditable) this.data.value = '';
-    this.data.placeholder = isEditable ? '' : 'This data cannot be edited here: it is binary or too long, or its line breaks are not all LF or all CRLF.';
-    this.data.disabled = !isEditable;
-    this.set.disabled = !isEditable;
+  tell(text, level = '') {
+    const outcome = find('#outcome', HTMLElement);
+    outcome.className = level;
+    say(outcome, text);
   }
 
-  get editedText() {
-    return this.data.value.replaceAll('\n', this.lineBreak);
-  }
-
-  get hasUnsavedEdit() {
-    return this.original !== null && !this.data.disabled && this.editedText !== (this.original.data?.text ?? '');
-  }
-
-  /** @param {string} problem */
-  tell(problem) {
-    say(find('#change [role=status]', HTMLElement), problem);
+  discardEdit() {
+    const { shown } = this.tree;
+    if (shown) this.drafts.update(() => this.drafts.current.resetTo(shown));
+    this.tell('');
+    this.showState();
   }
 
   async createChild() {
-    const child = { name: this.childName.value, data: this.childData.value };
-    if (!(await this.make(this.tree.shown, ({ aversion }) => ({ create: { ...child, aversion } })))) return;
-    this.childName.value = '';
-    this.childData.value = '';
-    await this.refresh();
+    const { shown, place: { path } } = this.tree;
+    const draft = this.drafts.read();
+    const child = { name: draft.childName, data: draft.childData };
+    if (!(await this.make(shown, ({ aversion }) => ({ create: { ...child, aversion } })))) return;
+    this.drafts.update(() => Object.assign(draft, { childName: '', childData: '' }));
+    this.finish(path, `Created ${pathText(childOf(path, child.name))}`, () => this.tree.load());
   }
 
-  async setData() {
-    if (!(await this.make(this.original, ({ version }) => ({ set: { data: this.editedText, version } })))) return;
-    this.original = null;
-    await this.refresh();
+  /** @param {Shown | null} basis the state of the node that the edit replaces */
+  async setData(basis) {
+    const { path } = this.tree.place;
+    const draft = this.drafts.read();
+    const { text, data } = draft;
+    if (!(await this.make(basis, ({ version }) => ({ set: { data, version } })))) return;
+    draft.savedText = text;
+    this.finish(path, `Saved ${pathText(path)}`, () => this.tree.load());
   }
 
   async deleteNode() {
-    const { shown, place } = this.tree;
-    if (await this.make(shown, ({ version }) => ({ delete: { version } }))) location.hash = linkTo(parentOf(place.path));
+    const { shown, place: { path } } = this.tree;
+    const draft = this.drafts.read();
+    if (!(await this.make(shown, ({ version }) => ({ delete: { version } })))) return;
+    this.drafts.update(() => Object.assign(draft, new Draft()));
+    this.finish(path, `Deleted ${pathText(path)}`, () => this.tree.go(linkTo(parentOf(path))));
   }
 
   /**
-   * Sends a change to the server and displays any error. Returns whether it succeeded and its node is still displayed.
+   * Reports a successful change.
+   * @param {string} path the node that was displayed
+   * @param {string} text
+   * @param {() => void} reload called unless the user has gone to another node meanwhile
+   */
+  finish(path, text, reload) {
+    if (path === this.tree.place.path) reload();
+    this.showState();
+    this.tell(`${text} at ${clock(Date.now())}.`);
+  }
+
+  /**
+   * Sends a change to the server and displays any error. Returns whether it succeeded.
    * @param {Shown | null} basis the state of the node on which the change is conditional
    * @param {(stat: Figures) => What} describe returns the change, given the stat of that state
    */
   async make(basis, describe) {
-    const { shown, place: { path } } = this.tree;
+    const { place: { path }, pathMismatch } = this.tree;
     if (!basis || this.controls.disabled) return false;
-    const request = { path, czxid: basis.stat.czxid, user: this.tree.field('user').value, what: describe(basis.stat) };
-    this.controls.disabled = true;
-    /** @type {{ problem: string | null }} */
-    const { problem } = await ask('change', request).catch((error) => ({ problem: changeProblem(error) }));
-
-    if (shown !== this.tree.shown) {
-      if (problem) this.tell(`${path}: ${problem}`);
+    if (pathMismatch) {
+      this.tell(`Nothing was changed. ${pathMismatch}`, 'bad');
       return false;
     }
-    this.controls.disabled = false;
-    this.tell(problem ?? '');
+
+    const request = { path, czxid: basis.stat.czxid, user: this.tree.field('user').value, what: describe(basis.stat) };
+    this.isBusy = true;
+    this.showState();
+    this.tell(`Changing ${pathText(path)}…`);
+    /** @type {{ problem: string | null }} */
+    const { problem } = await ask('change', request).catch((error) => ({ problem: changeProblem(error) }));
+    this.isBusy = false;
+    this.showState();
+    if (problem !== null) this.tell(`${pathText(path)}: ${problem}`, 'bad');
     return problem === null;
   }
 }

@@ -36,32 +36,33 @@ async function ask(name, request) {
 }
 
 /**
- * Calls `look` when a section becomes visible, then every `pauseMs` while it stays visible. Without `pauseMs`, stops after the
- * first successful call.
+ * Calls `look` when a section becomes visible, and then every `pauseMs` while it stays visible. After a failure, the section is
+ * marked as stale until a call succeeds.
  * @param {string} selector
  * @param {() => Promise<void>} look
- * @param {number} [pauseMs]
+ * @param {number} pauseMs
+ * @returns {() => void} a function that calls `look` at once
  */
 function whileSeen(selector, look, pauseMs) {
+  const section = find(selector, HTMLElement);
+  const note = make('p', 'failure');
+  section.querySelector('h2')?.after(note);
   /** @type {number | undefined} */
   let timer;
   let isSeen = false;
   const again = async () => {
-    try {
-      await look();
-      if (!pauseMs) return watcher.disconnect();
-    } catch {
-      // Ignore the error: the headline already reports an unresponsive server.
-    }
-    if (isSeen) timer = setTimeout(again, pauseMs ?? PAUSE_MS);
+    const hasFailed = await look().then(() => false, () => true);
+    section.classList.toggle('stale', hasFailed);
+    say(note, hasFailed ? 'This section cannot be loaded now.' : '');
+    clearTimeout(timer);
+    if (isSeen) timer = setTimeout(again, hasFailed ? PAUSE_MS : pauseMs);
   };
-  const watcher = new IntersectionObserver(([entry]) => {
-    if (entry?.isIntersecting === isSeen) return;
-    isSeen = !isSeen;
+  new IntersectionObserver((entries) => {
+    isSeen = entries.at(-1)?.isIntersecting ?? false;
     clearTimeout(timer);
     if (isSeen) again();
-  });
-  watcher.observe(find(selector, HTMLElement));
+  }).observe(section);
+  return again;
 }
 
 /** @typedef {{ at_ms: number, is_error: boolean, text: string }} Warning */
@@ -95,7 +96,7 @@ async function showHeaviest() {
   fill(find('#clients tbody', HTMLElement), clients.map((client) => [
     { text: client.peer, className: 'code' }, { text: client.session, className: 'code quiet' }, ...figures(client),
   ]));
-  fill(find('#paths tbody', HTMLElement), paths.map((path) => [{ text: path.path, className: 'code' }, ...figures(path)]));
+  fill(find('#paths tbody', HTMLElement), paths.map((path) => [{ text: pathText(path.path), className: 'code' }, ...figures(path)]));
 }
 
 /**
@@ -110,12 +111,13 @@ async function showHeaviest() {
  * @property {number} [latency_max_ms]
  */
 
-/** Fetches the connections. The list may be long, so it is fetched only when the user opens it. */
+/** Fetches the connections. The list may be long, so it is fetched only while it is open. */
 async function showConnections() {
+  if (!find('#connections details', HTMLDetailsElement).open) return;
   /** @type {{ total: number, connections: Connection[] }} */
   const { total, connections } = await ask('connections');
   const text = total > connections.length ? `Showing ${count(connections.length)} of ${count(total)} connections, ordered by outstanding requests, then by total requests.` : '';
-  say(find('#connections p', HTMLElement), `As of ${date(Date.now())}. ${text}`);
+  say(find('#connections details p', HTMLElement), `As of ${date(Date.now())}. ${text}`);
   fill(find('#connections tbody', HTMLElement), connections.map((connection) => [
     { text: connection.peer, className: 'code' },
     { text: connection.session ?? NONE, className: 'code quiet' },

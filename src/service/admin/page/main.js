@@ -2,7 +2,7 @@
 
 /** Interval between status polls, in ms. */
 const PAUSE_MS = 1000;
-/** Refresh interval of the top clients and paths, which cover a whole minute, and of the settings, in ms. */
+/** Refresh interval of the top clients and paths, the connections and the settings, in ms. */
 const SLOW_PAUSE_MS = 5000;
 /** Timeout of a poll, in ms. */
 const PATIENCE_MS = 3000;
@@ -28,6 +28,26 @@ function identify(server, id) {
   say(find('#identity', HTMLElement), `Ringkeeper, ${name}, up ${span(server.uptime_ms)}. ${totals}, zxid ${server.zxid}`);
 }
 
+/** @typedef {'serving' | 'leaderless' | 'silent'} Health */
+
+/**
+ * @param {Told} told
+ * @returns {Health}
+ */
+function healthOf({ server, silent_since_ms: silentSince }) {
+  if (!server || silentSince !== null) return 'silent';
+  return server.mode === 'standalone' || hasLeader(server) ? 'serving' : 'leaderless';
+}
+
+/**
+ * Marks the whole page as stale while the server reports nothing new.
+ * @param {Health} health
+ */
+function showHealth(health) {
+  document.documentElement.classList.toggle('silent', health === 'silent');
+  tree.onPoll(health);
+}
+
 /** @param {Told} told */
 function show(told) {
   const { server, members } = told;
@@ -38,7 +58,7 @@ function show(told) {
   showUsage(told);
   charts.show(recording, members ?? []);
   find('#change', HTMLElement).hidden = !told.is_writable;
-  if (server && server.mode !== 'standalone' && !hasLeader(server)) tree.markStale();
+  showHealth(healthOf(told));
   // On failure, the next poll retries.
   showWarnings(told.warnings).catch(() => {});
 }
@@ -57,8 +77,9 @@ async function look() {
     silentSince ??= Date.now();
     const silence = `This server has not responded since ${moment(silentSince)}${error instanceof ProxyError ? `. ${error.message}` : ''}`;
     const cause = error instanceof Refusal ? `This server refuses the page's requests: ${error.message}` : silence;
-    const text = `${cause}. The data below is stale. Retrying automatically.`;
+    const text = `${cause}. The data on this page is stale. Retrying automatically.`;
     judge({ level: 'bad', text: rejection || text }, []);
+    showHealth('silent');
   }
   setTimeout(look, Math.max(0, PAUSE_MS - (performance.now() - began)));
 }
@@ -66,13 +87,11 @@ async function look() {
 look();
 whileSeen('#heaviest', showHeaviest, SLOW_PAUSE_MS);
 whileSeen('#settings', showSettings, SLOW_PAUSE_MS);
-const connections = find('#connections details', HTMLDetailsElement);
-connections.addEventListener('toggle', () => {
-  // Ignore the error: the headline already reports an unresponsive server.
-  if (connections.open) showConnections().catch(() => {});
-});
+const refreshConnections = whileSeen('#connections', showConnections, SLOW_PAUSE_MS);
+find('#connections details', HTMLDetailsElement).addEventListener('toggle', refreshConnections);
 new Changes(tree);
-tree.start();
+tree.follow();
 whileSeen('#tree', async () => {
   if (!tree.lastRequest) await tree.load();
-});
+}, SLOW_PAUSE_MS);
+new Scroller().start();

@@ -63,6 +63,13 @@ pub(super) enum ReadError {
     NotResponding,
 }
 
+impl ReadError {
+    /// Returns whether the page should repeat the request by itself.
+    fn is_temporary(&self) -> bool {
+        matches!(self, ReadError::NoLeader | ReadError::NotResponding)
+    }
+}
+
 impl From<Code> for ReadError {
     fn from(code: Code) -> ReadError {
         match code {
@@ -107,7 +114,7 @@ pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeReques
     match read(admin, query).await {
         Ok(view) if download => json!({ "base64": STANDARD.encode(view.data.unwrap_or_default()) }),
         Ok(view) => node_json(&view),
-        Err(error) => json!({ "problem": error.to_string() }),
+        Err(error) => json!({ "problem": error.to_string(), "is_temporary": error.is_temporary() }),
     }
 }
 

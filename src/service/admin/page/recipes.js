@@ -72,7 +72,7 @@ function instanceOf(preview) {
 function serviceOf(previews, isPartial) {
   const rows = previews.flatMap((preview) => {
     const instance = instanceOf(preview);
-    return instance ? [[instance.isEnabled ? 'enabled' : 'disabled', preview.name, instance.address, known(preview.stat?.ctime, date)]] : [];
+    return instance ? [[instance.isEnabled ? 'enabled' : 'disabled', nameText(preview.name), instance.address, known(preview.stat?.ctime, date)]] : [];
   });
   const others = previews.length - rows.length;
   const note = others ? ` ${counted(others, 'other child is', 'other children are')} too long, protected by an ACL or in another format.` : '';

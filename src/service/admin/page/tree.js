@@ -2,6 +2,8 @@
 // can be shared. The user's credentials are kept only in the page's memory.
 //
 // Invariant: `shown` is the node at `place`, or null while that is loading or cannot be read.
+//
+// A node is not polled. It is read again by itself only after an outage.
 
 /**
  * @typedef {object} Figures
@@ -22,7 +24,6 @@
 
 /**
  * @typedef {object} Shown
- * @property {string} [problem] an error message; if present, all other properties are absent
  * @property {Figures} stat
  * @property {Data | null} data
  * @property {boolean} is_read_only whether the server has no leader
@@ -31,6 +32,8 @@
  * @property {boolean} has_more
  * @property {Preview[]} previews
  */
+
+/** @typedef {{ problem: string, is_temporary?: boolean }} Unreadable */
 
 /**
  * Formats bytes as a hex dump: offset, hex digits and printable ASCII characters.
@@ -54,6 +57,13 @@ class Tree {
   shown = null;
   /** The number of the latest request for a node. Responses to earlier ones are ignored. */
   lastRequest = 0;
+  isReading = false;
+  /** Whether an outage has prevented the last read, or has followed it. */
+  isOutdated = false;
+  /** The credentials with which the user last loaded a node. The field may hold half of other ones. */
+  user = '';
+  /** Called when the user begins to load a node. */
+  onLoad = () => {};
   /** Called whenever `shown` has changed. */
   onChange = () => {};
 
@@ -66,26 +76,35 @@ class Tree {
     addEventListener('hashchange', () => this.follow());
   }
 
-  /** Displays the place in the URL with which the page was opened. */
-  async start() {
-    await this.follow();
-    // The URL fragment is not an element id, so the browser does not scroll to the tree by itself.
-    if (location.hash.startsWith(TREE)) find('#tree', HTMLElement).scrollIntoView({ behavior: 'instant' });
-  }
-
   /** @param {string} name */
   field(name) {
     return find(`#place [name=${name}]`, HTMLInputElement);
   }
 
+  get typedPath() {
+    return this.field('path').value.replace(/(.)\/+$/, '$1') || '/';
+  }
+
+  /** An error message if the Path field names another node than the displayed one, or else empty. */
+  get pathMismatch() {
+    const { typedPath, place: { path } } = this;
+    return typedPath === path ? '' : `The Path field has ${pathText(typedPath)}, but ${pathText(path)} is displayed. Press Show, or correct the field.`;
+  }
+
   /** Goes to the place in the form. A filter that is left over from the previous node is dropped. */
   submit() {
-    const path = this.field('path').value.replace(/(.)\/+$/, '$1');
+    const path = this.typedPath;
     const filter = this.field('part').value;
     const isLeftOver = path !== this.place.path && filter === this.place.filter;
     const link = linkTo(path, isLeftOver ? '' : filter);
     if (link === this.link) this.load();
-    else location.hash = link;
+    else this.go(link);
+  }
+
+  /** @param {string} link */
+  go(link) {
+    history.pushState(link, '', link);
+    this.follow();
   }
 
   /** Loads the place of the current history entry. An entry for another section remembers the place that the tree had then. */
@@ -103,18 +122,42 @@ class Tree {
   }
 
   async load() {
+    this.user = this.field('user').value;
+    this.onLoad();
+    this.setShown(null, `Loading ${pathText(this.place.path)}…`);
+    say(find('#problem', HTMLElement), '');
+    await this.read();
+  }
+
+  /** Reads the node at `place`, and displays it. */
+  async read() {
     const { path, filter, pageEnds } = this.place;
     const number = ++this.lastRequest;
-    this.setShown(null, `Loading ${path}…`);
-    say(find('#problem', HTMLElement), '');
-
-    /** @type {Shown | { problem: string }} */
-    const shown = await this.ask({ path, part: filter, after: pageEnds.at(-1) ?? '' });
+    this.isReading = true;
+    /** @type {Shown | Unreadable} */
+    const response = await this.ask({ path, part: filter, after: pageEnds.at(-1) ?? '', user: this.user });
     if (number !== this.lastRequest) return;
-    say(find('#problem', HTMLElement), shown.problem ?? '');
-    find('#node', HTMLElement).hidden = !('stat' in shown);
-    if ('stat' in shown) this.fill(shown);
-    this.setShown('stat' in shown ? shown : null, '');
+    this.isReading = false;
+
+    const isUnreadable = 'problem' in response;
+    this.isOutdated = isUnreadable ? response.is_temporary === true : response.is_read_only;
+    say(find('#problem', HTMLElement), isUnreadable ? response.problem : '');
+    find('#node', HTMLElement).hidden = isUnreadable;
+    if (!isUnreadable) this.fill(response);
+    this.setShown(isUnreadable ? null : response, '');
+  }
+
+  /**
+   * Reads the node again after an outage. The form stays usable meanwhile, because the user may be typing.
+   * @param {Health} health the result of a poll
+   */
+  onPoll(health) {
+    if (!this.lastRequest) return;
+    if (health !== 'serving') this.isOutdated = true;
+    if (health === 'leaderless') this.markStale();
+    // A server without a leader may serve reads, which are better than an error.
+    const mayImprove = health === 'serving' || (health === 'leaderless' && !this.shown);
+    if (this.isOutdated && mayImprove && !this.isReading) this.read();
   }
 
   /**
@@ -130,20 +173,19 @@ class Tree {
   }
 
   /**
-   * Reads a node with the credentials in the form.
    * @template T
    * @param {object} request
-   * @returns {Promise<T | { problem: string }>}
+   * @returns {Promise<T | Unreadable>}
    */
   ask(request) {
-    return ask('node', { ...request, user: this.field('user').value }).catch((error) => ({ problem: String(error.message) }));
+    return ask('node', request).catch((error) => ({ problem: String(error.message), is_temporary: !(error instanceof Refusal) }));
   }
 
   /** Saves all of the node's current data as a file. */
   async download() {
-    const { path } = this.place;
+    const { place: { path }, pathMismatch } = this;
     /** @type {{ base64: string } | { problem: string }} */
-    const response = await this.ask({ path, download: true });
+    const response = pathMismatch ? { problem: pathMismatch } : await this.ask({ path, download: true, user: this.field('user').value });
     say(find('#problem', HTMLElement), 'problem' in response ? response.problem : '');
     if ('problem' in response) return;
 
@@ -177,16 +219,16 @@ class Tree {
     const body = find('#children tbody', HTMLElement);
     const table = find('#children', HTMLElement);
     table.hidden = !children.length;
-    table.parentElement?.scrollTo(0, 0);
+    if (!this.shown) table.parentElement?.scrollTo(0, 0);
     fill(body, children.map(({ name, stat: child }) => [
-      { text: name, className: 'code', isHead: true },
+      { text: nameText(name), className: 'code', isHead: true },
       { text: known(child?.length, count), className: 'number' },
       { text: known(child?.children, count), className: 'number' },
       { text: known(child?.mtime, date), className: 'quiet' },
       { text: child?.owner ?? '', className: 'code quiet' },
     ]));
     children.forEach(({ name }, at) => {
-      const link = make('a', '', name);
+      const link = make('a', '', nameText(name));
       link.href = linkTo(childOf(path, name));
       body.children[at]?.firstElementChild?.replaceChildren(link);
     });
@@ -204,7 +246,7 @@ class Tree {
     const { stat, data, acl, children } = shown;
     const { filter, pageEnds } = this.place;
     const matching = filter ? ` with "${filter}" in the name` : '';
-    const page = pageEnds.length ? ` after ${pageEnds.at(-1)}` : '';
+    const page = pageEnds.length ? ` after ${nameText(pageEnds.at(-1) ?? '')}` : '';
     const json = parseJson(shown) && indentJson(data?.text ?? '');
     const listed = children.length < stat.children ? `, showing ${children.length}${matching + page || ' in name order'}` : '';
     const form = data && data.length < stat.length ? `, showing the first ${count(data.length)}` : json ? ', formatted as JSON' : '';
@@ -217,7 +259,7 @@ class Tree {
       ['modified', `${date(stat.mtime)}, zxid ${stat.mzxid}, version ${stat.version}`],
       ['children', `zxid ${stat.pzxid}, version ${stat.cversion}`],
       ['ephemeral owner', stat.owner ?? 'none'],
-      ['ACL', `${acl.map(({ perms, scheme, id }) => `${scheme}:${id}:${perms}`).join(', ')}, version ${stat.aversion}`],
+      ['ACL', `${acl.map(({ perms, scheme, id }) => `${scheme}:${nameText(id)}:${perms}`).join(', ')}, version ${stat.aversion}`],
     ].map(([name, text]) => [{ text: name ?? '', isHead: true }, { text: text ?? '' }]));
   }
 
@@ -226,7 +268,7 @@ class Tree {
     const { path } = this.place;
     const names = path === '/' ? [] : path.split('/').slice(1);
     const links = names.map((name, at) => {
-      const link = make('a', '', name);
+      const link = make('a', '', nameText(name));
       link.href = linkTo(`/${names.slice(0, at + 1).join('/')}`);
       return link;
     });

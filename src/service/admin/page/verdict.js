@@ -37,7 +37,7 @@ const CONDITIONS = [
  */
 function headline({ server, members, silent_since_ms: silentSince, is_at_the_edge: isAtTheEdge }) {
   if (!server || !members) return { level: 'warn', text: 'The server is starting.' };
-  if (silentSince !== null) return { level: 'bad', text: `This server has not reported its status since ${moment(silentSince)}. It is hung or overloaded.` };
+  if (silentSince !== null) return { level: 'bad', text: `This server has not reported its status since ${moment(silentSince)}. It is hung or overloaded. The data on this page is stale.` };
   const here = members.find((member) => member.is_here) ?? {};
   if (here.write_refusal) return { level: 'bad', text: `This server refuses writes: ${here.write_refusal}.` };
   if (!server.has_room) return { level: 'bad', text: "This server's disk is full. It cannot store writes." };
