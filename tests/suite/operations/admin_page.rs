@@ -3,6 +3,9 @@
 
 mod changes;
 mod charts;
+mod edits;
+mod links;
+mod outages;
 mod proxy;
 mod recipes;
 mod states;

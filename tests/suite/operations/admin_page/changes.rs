@@ -19,10 +19,10 @@ const COUNT_CHANGES: &str = "{
         return send(url, options);
     };
 }";
-const EDITOR: &str = "document.querySelector('#change [name=data]')";
+pub(super) const EDITOR: &str = "document.querySelector('#change [name=data]')";
 
 /// Starts a server with a writable page and these znodes, and opens the page.
-fn open_writable(znodes: &[(&str, &str)]) -> (Server, Session, Browser) {
+pub(super) fn open_writable(znodes: &[(&str, &str)]) -> (Server, Session, Browser) {
     let (server, page) = start_one(Settings::new().line("ringkeeper.page.writable", true));
     let mut session = Session::open(server.address());
     for (path, data) in znodes {
@@ -38,7 +38,7 @@ fn open_writable(znodes: &[(&str, &str)]) -> (Server, Session, Browser) {
 }
 
 /// Waits until a znode has `version`, and returns its data.
-fn data_at(session: &mut Session, path: &str, version: i32) -> String {
+pub(super) fn data_at(session: &mut Session, path: &str, version: i32) -> String {
     wait::value("the change", || {
         let (data, stat) = session.get(path, false).ok()?;
         (stat.version == version).then(|| String::from_utf8(data.unwrap_or_default()).expect("it is text"))
@@ -49,7 +49,8 @@ fn data_at(session: &mut Session, path: &str, version: i32) -> String {
 fn problem_of(browser: &mut Browser, button: &str) -> String {
     browser.click(&format!("#change [name={button}]"));
     browser.wait_for("!document.querySelector('#change fieldset').disabled");
-    text_of(browser, "#change [role=status]")
+    let problem = browser.value("document.querySelector('#outcome.bad')?.textContent ?? ''");
+    problem.as_str().expect("it is text").to_owned()
 }
 
 /// Creates a child of the displayed znode, and returns the problem that the page reports.
@@ -225,9 +226,11 @@ fn a_change_keeps_the_forms_other_input() {
     session.set("/a", b"newer", 1).expect("the version matches");
     assert_eq!(create_child(&mut browser, "second"), "");
     assert_eq!(data_at(&mut session, "/a/second", 0), "typed");
-    assert_contains(&problem_of(&mut browser, "set"), "modified in the meantime");
+    assert_eq!(problem_of(&mut browser, "set"), "");
+    assert_eq!(data_at(&mut session, "/a", 2), "newer");
+    assert_contains(&text_of(&mut browser, "#conflict:not([hidden])"), "modified after");
 
-    browser.value("document.querySelector('#place').requestSubmit()");
+    browser.click("#change [name=discard]");
     browser.wait_for(&format!("{EDITOR}.value === 'newer'"));
     assert_eq!(browser.take_errors(), NO_ERRORS);
 }
