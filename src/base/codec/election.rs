@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use ids::{Epoch, Millis, Sid};
 use proto::election as wire;
+use tree::password::PasswordKind;
 use zab::config::MemberSpec;
 use zab::election_conns::DialAddress;
 use zab::origin::{EnsembleId, HeldData};
@@ -15,6 +16,8 @@ use zab::vote::{NOTIFICATION_VERSION, Notification, PeerState, Vote};
 const HAS_DATA: i32 = 1;
 /// The capability bit of a member that delivers the token of an address query.
 const DELIVERS_TOKENS: i32 = 8;
+/// The capability bit of a member that checks secret session passwords, and whose settings allow them.
+const SECRET_PASSWORDS: i32 = 16;
 
 /// The top byte of a *token*, the random server id under which a server without data checks its address. A server keeps
 /// only the incoming connections of larger ids, so a token must exceed the ids of the members.
@@ -158,14 +161,24 @@ pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
     wire::encode_notification(&to_wire(notification), out);
 }
 
-/// Like [`encode_notification`], for a running member: with its neighbours, and its offer to deliver tokens.
-pub fn encode_with_neighbours(notification: &Notification, neighbours: &Neighbours, out: &mut Vec<u8>) {
+/// Like [`encode_notification`], for a running member: with its neighbours, its offer to deliver tokens, and the kind of
+/// session passwords that its settings ask for.
+pub fn encode_with_neighbours(
+    notification: &Notification,
+    neighbours: &Neighbours,
+    passwords: PasswordKind,
+    out: &mut Vec<u8>,
+) {
+    let password_bit = match passwords {
+        PasswordKind::Computed => 0,
+        PasswordKind::Secret => SECRET_PASSWORDS,
+    };
     let from_sid = |sid: Sid| sid.to_u64().cast_signed();
     let addresses = neighbours.addresses.iter();
     let mut wire = to_wire(notification);
     wire.capabilities = wire
         .capabilities
-        .map(|bits| bits | wire::NAMES_NEIGHBOURS | DELIVERS_TOKENS);
+        .map(|bits| bits | wire::NAMES_NEIGHBOURS | DELIVERS_TOKENS | password_bit);
     wire.neighbours = Some(wire::Neighbours {
         sender: from_sid(neighbours.sender),
         addresses: addresses.map(|&(sid, address)| (from_sid(sid), address)).collect(),
@@ -229,6 +242,11 @@ pub fn delivers_tokens(wire: &wire::Notification<'_>) -> bool {
     wire.capabilities.is_some_and(|bits| bits & DELIVERS_TOKENS != 0)
 }
 
+/// Returns whether the sender of a notification allows secret passwords. Ringkeeper 0.6.0 announces that only to a leader.
+pub fn allows_secret_passwords(wire: &wire::Notification<'_>) -> bool {
+    wire.capabilities.is_some_and(|bits| bits & SECRET_PASSWORDS != 0)
+}
+
 fn to_wire(notification: &Notification) -> wire::Notification<'_> {
     let Notification {
         state,
@@ -289,9 +307,10 @@ mod tests {
         };
         neighbours.addresses[1] = (Sid::new(3), "2001:db8::8000:0:0:3".parse().unwrap());
         let mut frame = Vec::new();
-        encode_with_neighbours(&notification, &neighbours, &mut frame);
+        encode_with_neighbours(&notification, &neighbours, PasswordKind::Secret, &mut frame);
 
         let received = wire::decode_notification(&frame[HEADER_LEN..]).unwrap();
+        assert!(allows_secret_passwords(&received));
         neighbours.addresses.pop();
         assert_eq!(to_neighbours(&received), Some(neighbours));
 

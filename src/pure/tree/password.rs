@@ -286,6 +286,19 @@ mod tests {
     }
 
     #[test]
+    fn a_retirement_without_a_session_ends_secret_passwords_only_for_new_sessions() {
+        let mut tree = Tree::new(1, TreeOptions::default());
+        open(&mut tree, 1, Some(HASH));
+        retire(&mut tree, SessionId::NONE.to_i64());
+
+        assert_eq!(tree.secret_password_count(), 1);
+        assert_eq!(
+            through_snapshot(&mut tree).newest_password_kind(),
+            PasswordKind::Computed
+        );
+    }
+
+    #[test]
     fn malformed_records_are_ignored() {
         for id in ["", "-", "1", "1-", "x-2", "1-2-3", "10000000000000000-2"] {
             assert_eq!(PasswordRecord::from_acl(&Acl::new(0, SCHEME_SECRET, id)), None, "{id}");

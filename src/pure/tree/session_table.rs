@@ -45,7 +45,7 @@ pub(crate) struct SessionTable {
     by_id: BTreeMap<i64, OpenSession>,
     /// The number of sessions that accept only a secret password.
     secret_len: usize,
-    /// The kind of password with which the last session was opened.
+    /// The kind of password with which the last session was opened, or `Computed` if a retirement has followed.
     newest_kind: PasswordKind,
     /// The most sessions since `by_id` was built.
     peak_len: usize,
@@ -124,13 +124,14 @@ impl SessionTable {
         self.secret_len
     }
 
-    /// Returns the kind of password with which the last session was opened.
+    /// Returns the kind of password with which the last session was opened, or `Computed` if a retirement has followed.
     pub(crate) fn newest_kind(&self) -> PasswordKind {
         self.newest_kind
     }
 
-    /// Lets a session accept its computed password too. Ignores unknown sessions.
+    /// Records that computed passwords are given out, and lets `session` accept its own too if it is open.
     pub(crate) fn retire_password(&mut self, session: SessionId) {
+        self.newest_kind = PasswordKind::Computed;
         if let Some(password) = self.password(session) {
             self.set_password(session, password.retired());
         }

@@ -178,7 +178,8 @@ impl Tree {
         self.sessions.secret_len()
     }
 
-    /// Returns the kind of password with which the last session was created, or `Computed` if that is unknown.
+    /// Returns the kind of password with which the last session was created. It is `Computed` if that is unknown, or if
+    /// a retirement has followed.
     pub fn newest_password_kind(&self) -> PasswordKind {
         self.sessions.newest_kind()
     }

@@ -54,7 +54,8 @@ impl Txn {
     }
 
     /// Returns whether this is a *retirement*, after which the session also accepts its computed password. ZooKeeper
-    /// and earlier versions of Ringkeeper take it for a failed write.
+    /// and earlier versions of Ringkeeper take it for a failed write. Without a session, it only records that the
+    /// ensemble gives out computed passwords.
     pub(crate) fn is_retirement(&self) -> bool {
         self.cxid == RETIREMENT_CXID && self.op == TxnOp::rejected(RETIREMENT_CODE)
     }

@@ -42,8 +42,8 @@ impl PasswordPolicy {
         self.decided.store(decided, Ordering::Relaxed);
     }
 
-    /// Returns the kind for a new session. Without a decision, an ensemble continues as with the last session in its
-    /// `tree`. If no session is open, as in a new ensemble, it starts with secret passwords.
+    /// Returns the kind for a new session. Without a decision, an ensemble continues with the kind that its `tree`
+    /// has last recorded. A new tree has recorded none, and a member that is yet to start may run ZooKeeper.
     pub fn kind(&self, tree: &Tree) -> PasswordKind {
         if self.configured == PasswordKind::Computed {
             return PasswordKind::Computed;
@@ -51,7 +51,6 @@ impl PasswordPolicy {
         match self.decided.load(Ordering::Relaxed) {
             COMPUTED => PasswordKind::Computed,
             SECRET => PasswordKind::Secret,
-            _ if tree.sessions().len() == 0 => PasswordKind::Secret,
             _ => tree.newest_password_kind(),
         }
     }

@@ -256,6 +256,8 @@ pub enum Change {
     OpenSession {
         /// The session's timeout.
         timeout_ms: i32,
+        /// Whether the session has a secret password.
+        is_secret: bool,
     },
     /// It closes its session.
     CloseSession {

@@ -336,7 +336,7 @@ impl Entry {
                 housekeeping::check_due(self.state.get(path), stamp.time, rules)?;
                 self.edit(&Edit::Delete { path: path.clone() })?;
             }
-            Change::OpenSession { timeout_ms } => self.state.open_session(stamp.session, *timeout_ms),
+            Change::OpenSession { timeout_ms, .. } => self.state.open_session(stamp.session, *timeout_ms),
             Change::CloseSession { .. } => self.state.close_session(stamp, &mut self.triggers),
             Change::Members(list) => {
                 let previous = self.members.take();

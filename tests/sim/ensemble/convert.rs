@@ -38,8 +38,12 @@ pub fn txn(txn: &Txn, is_opaque: bool) -> event::Txn {
             Change::Members(Rc::new(MemberList::parse(&text)))
         }
         _ if is_opaque => Change::Nothing,
-        TxnOp::CreateSession { timeout_ms, .. } => Change::OpenSession {
+        TxnOp::CreateSession {
+            timeout_ms,
+            password_hash,
+        } => Change::OpenSession {
             timeout_ms: *timeout_ms,
+            is_secret: password_hash.is_some(),
         },
         TxnOp::CloseSession { .. } => Change::CloseSession {
             // The server closes an expired session without a request, and so without a positive xid.

@@ -116,6 +116,72 @@ fn a_member_that_is_down_does_not_end_secret_passwords() {
     });
 }
 
+/// Regression: without an open session, members that had restarted took the absent one for capable.
+#[test]
+fn a_restart_without_sessions_waits_for_the_member_that_needs_computed_passwords() {
+    for_seeds(3, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        ensemble.session(0).close();
+        configure(&ensemble, &[COMPUTED]);
+        restart_in_turn(&mut ensemble, &[2]);
+        ensemble.run_for(SECOND);
+
+        ensemble.kill(&[0, 1, 2]);
+        configure(&ensemble, &[]);
+        ensemble.restart(&[0, 1]);
+        for node in [0, 1] {
+            assert!(has_computed_password(&ensemble.session(node)), "n{node}");
+        }
+    });
+}
+
+#[test]
+fn a_restart_without_sessions_and_a_failover_keep_secret_passwords_while_a_member_is_down() {
+    for_seeds(3, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 5, Settings::default());
+        ensemble.session(0).close();
+        ensemble.run_for(SECOND);
+        ensemble.kill(&ensemble.all());
+        ensemble.restart(&[0, 1, 2, 3]);
+        for _ in 0..2 {
+            let leader = ensemble.wait_for_agreement();
+            let session = ensemble.session(leader);
+            assert!(!has_computed_password(&session));
+            session.close();
+            ensemble.kill(&[leader]);
+        }
+    });
+}
+
+#[test]
+fn passwords_are_secret_before_the_slowest_voter_of_a_new_ensemble_has_joined() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+        let slow = [1, 2].map(|node| ensemble.slow_link(0, node, 100 * MILLI));
+        ensemble.spawn(&[0, 1, 2]);
+        ensemble.wait_until_serving(&[2]);
+        assert!(!has_computed_password(&ensemble.session(2)));
+        ensemble.lift_all(slow);
+    });
+}
+
+#[test]
+fn passwords_become_secret_only_once_a_listed_observer_has_been_heard() {
+    for_seeds(3, |seed| {
+        let settings = Settings {
+            observers: 1,
+            ..Settings::default()
+        };
+        let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
+        ensemble.restart(&[0, 1, 2]);
+        assert!(has_computed_password(&ensemble.session(0)));
+
+        ensemble.restart(&[3]);
+        ensemble.kill(&[3]);
+        assert_secret(&ensemble, &ensemble.session(0), &[0, 1, 2]);
+    });
+}
+
 #[test]
 fn passwords_become_secret_with_the_last_member_and_older_sessions_keep_theirs() {
     for_seeds(3, |seed| {

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
 use support::client::{Handshake, Session};
-use support::ensemble::LIMIT;
+use support::ensemble::{self, Ensemble, LIMIT};
 use support::four_letter::metric;
 use support::server::{Kind, Server, Settings};
 use support::wire::create_mode::EPHEMERAL;
@@ -50,6 +50,43 @@ fn the_owner_of_an_ephemeral_does_not_reveal_the_password_and_neither_do_the_fil
     server.terminate();
     assert!(is_stored_in(&server.data_dir(), b"held by one"));
     assert!(!is_stored_in(&server.data_dir(), &holder.granted.password));
+}
+
+/// Restarts the first two members alone, and checks that their client keeps its lock on the third, which runs ZooKeeper.
+fn assert_lock_moves_to_late_zookeeper(ensemble: &mut Ensemble) {
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    ensemble.spawn(0);
+    ensemble.restart(1);
+    let mut holder = ensemble.session(1);
+    holder.create("/lock", b"", EPHEMERAL).expect("it serves");
+
+    ensemble.restart(2);
+    let mut moved = ensemble.moved(&holder, 2);
+    let lock = moved.exists("/lock", NO_WATCH).expect("it is held");
+    assert_eq!(lock.ephemeral_owner, holder.id());
+}
+
+/// Regression: members that restarted without an open session gave out secret passwords until they heard ZooKeeper.
+#[test]
+#[ignore = "needs other programs"]
+fn a_session_from_before_the_start_of_a_zookeeper_member_can_move_to_it() {
+    let kinds = [under_test(), under_test(), Kind::ZooKeeper395];
+    let mut ensemble = Ensemble::start(&kinds, ensemble::Settings::new());
+    assert_lock_moves_to_late_zookeeper(&mut ensemble);
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn a_restart_does_not_resume_the_secret_passwords_that_a_zookeeper_member_has_ended() {
+    let mut ensemble = Ensemble::start(&vec![under_test(); 3], ensemble::Settings::new());
+    let session = ensemble.session(0);
+    assert_ne!(session.granted.password, session_password(session.id()));
+    session.close();
+
+    ensemble.replace(2, &Kind::ZooKeeper395);
+    assert_lock_moves_to_late_zookeeper(&mut ensemble);
 }
 
 /// A program that holds an ephemeral znode with a client library. It ends with its input.

@@ -11,6 +11,7 @@
 
 use std::io;
 
+use config::LocalSessions;
 use ids::{SessionId, Zxid};
 use metrics::Counter;
 use proto::keeper::ProxyExtensions;
@@ -93,10 +94,23 @@ fn password_for(record: &ConnectRequest<'_>, context: &Context) -> io::Result<Op
     if SessionId::new(record.session_id) != SessionId::NONE {
         return Ok(record.password.and_then(|given| given.try_into().ok()));
     }
-    match context.shared.passwords.kind(&context.tree.borrow()) {
+    let policy = &context.shared.passwords;
+    let kind = if may_sessions_move(context) {
+        policy.kind(&context.tree.borrow())
+    } else {
+        policy.configured()
+    };
+    match kind {
         PasswordKind::Secret => session_password::draw().map(Some),
         PasswordKind::Computed => Ok(None),
     }
+}
+
+/// Returns whether another member may have to check the password of a session that is opened now.
+fn may_sessions_move(context: &Context) -> bool {
+    let membership = context.settings.config.membership.as_ref();
+    let are_always_local = membership.is_some_and(|membership| membership.local_sessions == LocalSessions::Always);
+    !are_always_local && context.mode != Mode::ReadOnly
 }
 
 /// Adds a handshake to the pipeline, and asks the replica to open or resume its session.

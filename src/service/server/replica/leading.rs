@@ -25,11 +25,12 @@ use shared::LogRoom;
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::java::{crashes_java, misuses_quota_node};
+use tree::password::PasswordKind;
 use tree::prep::{Prep, PrepContext, PrepSettings};
 use tree::reaper::ReaperSweep;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker, Stall};
-use tree::txn::{Txn, TxnOp};
+use tree::txn::{RETIREMENT_CODE, RETIREMENT_CXID, Txn, TxnOp};
 
 use super::clients::forwarded::ForwardedOp;
 use super::database::Database;
@@ -61,6 +62,8 @@ pub(crate) struct Sequencer {
     expired: VecDeque<SessionId>,
     /// When a write was last logged as rejected to protect Java members.
     java_warning_at: Option<Millis>,
+    /// The last retirement that this server has ordered.
+    retired_at: Zxid,
 }
 
 impl Sequencer {
@@ -79,6 +82,7 @@ impl Sequencer {
             tracker,
             expired: VecDeque::new(),
             java_warning_at: None,
+            retired_at: Zxid::ZERO,
         }
     }
 
@@ -422,6 +426,28 @@ impl Leading<'_> {
         if self.may_order() && sweep.is_still_due(&self.db.tree().borrow(), &self.sequencer.prep, path) {
             let source = RequestSource::by_server(SessionId::NONE);
             self.order(&Request::DeleteContainer { path }, &source);
+        }
+    }
+
+    /// Orders the retirement of a session's secret password.
+    pub(crate) fn retire_password(&mut self, session: SessionId) {
+        let source = RequestSource {
+            cxid: RETIREMENT_CXID,
+            ..RequestSource::by_server(session)
+        };
+        self.order(&Request::Refused(RETIREMENT_CODE), &source);
+        self.sequencer.retired_at = self.db.prepared();
+    }
+
+    /// Orders a retirement without a session if secret passwords have ended, so that a restart does not resume them.
+    pub(crate) fn record_password_kind(&mut self) {
+        let tree = self.db.tree().borrow();
+        let has_ended = self.db.shared().passwords.kind(&tree) == PasswordKind::Computed;
+        let is_recorded = tree.newest_password_kind() == PasswordKind::Computed;
+        let is_under_way = tree.last_zxid() < self.sequencer.retired_at;
+        drop(tree);
+        if has_ended && !is_recorded && !is_under_way && self.may_order() {
+            self.retire_password(SessionId::NONE);
         }
     }
 

@@ -10,7 +10,7 @@ pub(super) mod connections;
 mod contact;
 mod reconfig;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ use runtime::clock::Now;
 use runtime::notify::Notify;
 use shared::{LogRoom, Shared};
 use status::roles::{LearnerStatus, MemberState};
+use tree::password::PasswordKind;
 use tree::tree::Tree;
 use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
 use zab::election::ElectionSettings;
@@ -125,6 +126,8 @@ pub struct Member {
     pub(super) is_leader_ringkeeper: bool,
     /// Whether each member's last notification came from Ringkeeper.
     is_ringkeeper_by_sid: BTreeMap<Sid, bool>,
+    /// The members whose last notification has allowed secret session passwords.
+    allowing_secret_passwords: BTreeSet<Sid>,
     /// Notified when the next tick must run immediately.
     pub(crate) alarm: Rc<Notify>,
     /// Notified when a new configuration takes effect.
@@ -183,6 +186,7 @@ impl Member {
             connections: QuorumConnections::new(parts.packet_limits, parts.link, parts.dial_timeout_ms),
             is_leader_ringkeeper: false,
             is_ringkeeper_by_sid: BTreeMap::new(),
+            allowing_secret_passwords: BTreeSet::new(),
             alarm: Rc::default(),
             config_changed: Rc::default(),
         }
@@ -451,6 +455,25 @@ impl Member {
         } else {
             self.is_ringkeeper_by_sid.remove(&sid);
         }
+    }
+
+    /// Returns the kind of session passwords that this member's settings ask for.
+    pub(super) fn configured_passwords(&self) -> PasswordKind {
+        self.shared.passwords.configured()
+    }
+
+    /// Records whether a notification allows secret passwords. Only listed members are recorded, which bounds the set.
+    pub(super) fn record_password_support(&mut self, sid: Sid, allows_secret: bool) {
+        if allows_secret && self.config.member(sid).is_some() {
+            self.allowing_secret_passwords.insert(sid);
+        } else {
+            self.allowing_secret_passwords.remove(&sid);
+        }
+    }
+
+    /// Whether the last notification of `sid` has allowed secret passwords.
+    pub(super) fn has_allowed_secret_passwords(&self, sid: Sid) -> bool {
+        self.allowing_secret_passwords.contains(&sid)
     }
 
     /// Returns the other members that are not connected to this leader.

@@ -123,6 +123,7 @@ impl ZabHandler<'_> {
 
         if self.state.leads() {
             self.passwords().decide();
+            self.with_requests(|requests, _| requests.if_leading(|leading| leading.record_password_kind()));
         }
         self.zab.priority.update(self.member);
         self.zab.probes.on_tick(self.member);

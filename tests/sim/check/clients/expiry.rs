@@ -190,7 +190,7 @@ impl Lifetime {
         let session = entry.txn.stamp.session;
         let was_open = facts.history.entry(entry.prev).state.session(session).is_some();
         match entry.txn.change {
-            Change::OpenSession { timeout_ms } => {
+            Change::OpenSession { timeout_ms, .. } => {
                 if self.timeouts.is_none() {
                     self.on_requested(timeout_ms as Micros * MILLI);
                 }

@@ -10,6 +10,7 @@ use support::wire::session_password;
 use super::connection::Connection;
 use super::rivals::Rival;
 use super::{Route, SessionRecord};
+use crate::check::event::Change;
 use crate::check::history::Entry;
 use crate::check::roles::Role;
 use crate::check::rules::Rules;
@@ -45,6 +46,8 @@ pub struct Attempt {
     epoch: u32,
     /// Whether the server's tree had the session at that time. It is `false` behind a proxy.
     was_in_tree: bool,
+    /// The last transaction that the server had applied at that time. It is 0 behind a proxy.
+    applied: Zxid,
 }
 
 impl SessionRecord {
@@ -82,6 +85,7 @@ impl Attempt {
             server: route.server,
             epoch: facts.roles.newest_epoch(),
             was_in_tree: is_in_tree(handshake.session, route, facts),
+            applied: route.server.map_or(0, |member| facts.history.applied_by(member)),
         }
     }
 
@@ -185,7 +189,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Checks that a new session has an unused id and a secret password, and is committed unless it may be local.
+    /// Checks that a new session has an unused id, has a secret password if those have begun, and is committed unless
+    /// it may be local.
     fn check_new(
         &self,
         record: &SessionRecord,
@@ -195,13 +200,24 @@ impl Attempt {
         if record.password.is_some() {
             return Err("sessions: another client has had the same id");
         }
-        if response.password == Some(&session_password(response.session_id)) {
+        if response.password == Some(&session_password(response.session_id)) && self.have_secrets_begun(facts) {
             return Err("passwords: any client can compute the password of a new session");
         }
         if !may_be_local(response, facts) && !record.lifetime.was_opened() {
             return Err("sessions: no committed transaction opens the session");
         }
         Ok(())
+    }
+
+    /// Returns whether the newest session that the server had applied has a secret password. Until then, the leader may
+    /// not have heard every member.
+    fn have_secrets_begun(&self, facts: Facts<'_>) -> bool {
+        for entry in facts.history.lineage(self.applied) {
+            if let Change::OpenSession { is_secret, .. } = entry.txn.change {
+                return is_secret;
+            }
+        }
+        false
     }
 
     /// Checks that the client was entitled to resume `session`.

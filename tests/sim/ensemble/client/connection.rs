@@ -124,7 +124,9 @@ impl Client {
     }
 
     fn accept_session(&mut self, granted: Handshake) {
-        if self.handshake.session == 0 {
+        // A visitor could take over a session that has the computed password.
+        let is_secret = granted.password != support::wire::session_password(granted.session.cast_signed());
+        if self.handshake.session == 0 && is_secret {
             self.setup.workload.opened_sessions.add(granted.session);
         }
         self.handshake = Handshake {

@@ -138,7 +138,7 @@ pub struct Workload {
     pub control_percent: usize,
     /// How often each kind of an operator's request occurs.
     pub control_weights: ControlWeights,
-    /// The sessions that clients have opened.
+    /// The sessions that clients have opened with secret passwords.
     pub opened_sessions: OpenedSessions,
     /// The znode of the last request of any client. All clones share it, so that clients contend for that znode.
     pub last_path: Rc<RefCell<Option<Path>>>,

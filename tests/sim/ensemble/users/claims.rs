@@ -63,8 +63,20 @@ mod tests {
     /// Returns a history in which [`OWNER`] claims an item, and `session` deletes that claim.
     fn claim_deleted_by(session: Session) -> History {
         let changes = [
-            (OWNER, Change::OpenSession { timeout_ms: 1000 }),
-            (OTHER, Change::OpenSession { timeout_ms: 1000 }),
+            (
+                OWNER,
+                Change::OpenSession {
+                    timeout_ms: 1000,
+                    is_secret: true,
+                },
+            ),
+            (
+                OTHER,
+                Change::OpenSession {
+                    timeout_ms: 1000,
+                    is_secret: true,
+                },
+            ),
             (OWNER, create(ROOT, Mode::Persistent)),
             (OWNER, create("/r/taken", Mode::Persistent)),
             (OWNER, create(CLAIM, Mode::Ephemeral)),

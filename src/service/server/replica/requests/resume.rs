@@ -43,7 +43,7 @@ use tree::code::Code;
 use tree::password::{PasswordKind, SessionPassword};
 use tree::request::Request;
 use tree::tree::LastResume;
-use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, RETIREMENT_CODE, RETIREMENT_CXID, Txn};
+use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, Txn};
 
 use super::Requests;
 use crate::mailbox::messages::{ClientConn, PasswordCheck, Resume, ToFrontend};
@@ -307,11 +307,7 @@ impl Requests<'_> {
         drop(tree);
 
         if is_due && !self.db.room().rejects_writes() {
-            let source = RequestSource {
-                cxid: RETIREMENT_CXID,
-                ..RequestSource::by_server(session)
-            };
-            self.if_leading(|leading| leading.order(&Request::Refused(RETIREMENT_CODE), &source));
+            self.if_leading(|leading| leading.retire_password(session));
         }
     }
 

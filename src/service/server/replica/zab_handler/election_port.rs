@@ -22,8 +22,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use codec::election::{
-    Neighbours, encode_placeholder, encode_with_neighbours, is_placeholder, is_token, to_heartbeat, to_introduction,
-    to_neighbours, to_notification,
+    Neighbours, allows_secret_passwords, encode_placeholder, encode_with_neighbours, is_placeholder, is_token,
+    to_heartbeat, to_introduction, to_neighbours, to_notification,
 };
 use ids::{Epoch, Millis, Sid};
 use proto::election::{Initial, InitialError, decode_notification, split_initial};
@@ -409,8 +409,9 @@ impl ElectionPort {
             sender: member.me(),
             addresses: self.proven_addresses().collect(),
         };
+        let passwords = member.configured_passwords();
         self.send(member, conn, |out| {
-            encode_with_neighbours(&notification, &neighbours, out);
+            encode_with_neighbours(&notification, &neighbours, passwords, out);
         });
     }
 
@@ -563,6 +564,7 @@ impl ElectionPort {
             "received a notification"
         );
         member.record_implementation(from, notification.is_ringkeeper);
+        member.record_password_support(from, wire.as_ref().is_some_and(allows_secret_passwords));
         member.input(|peer, clock, out| peer.on_notification(from, &notification, clock, out));
         Received::Other
     }

@@ -1,8 +1,8 @@
 //! Agrees on the kind of password that new sessions get. The leader decides, and reports that to its learners.
 //!
-//! A client may move to any member, so passwords are secret only while every member can check them. The leader knows
-//! that of the members that are connected. A member that is down changes nothing: it neither ends secret passwords, nor
-//! lets them begin.
+//! A client may move to any member, so passwords are secret only while every listed member can check them. The leader
+//! knows that from a member's connection, or else from its last notification. A member that it has not heard changes
+//! nothing: it neither ends secret passwords, nor lets them begin. After a restart, the kind is the one in the tree.
 //!
 //! Invariant: a learner has the leader's decision before it serves, because PASSWORDS precedes UPTODATE.
 
@@ -60,14 +60,14 @@ impl Passwords<'_> {
             _ if after == before => return false,
             PasswordKind::Secret => tracing::info!("new sessions get secret passwords"),
             PasswordKind::Computed => tracing::info!(
-                "new sessions get passwords that any client can compute, because a member runs ZooKeeper or an earlier \
+                "new sessions get passwords that any client can compute, because a member may run ZooKeeper or an earlier \
                  version, or has ringkeeper.sessionPasswords=computed"
             ),
         }
         true
     }
 
-    /// Returns the kind that suits all members, or `None` if that depends on one that is not connected.
+    /// Returns the kind that suits all members, or `None` if that depends on one that has not been heard.
     fn kind_for_members(&self) -> Option<PasswordKind> {
         let member = &*self.member;
         // The peer may not have heard yet that a link has closed, and such a link has no capabilities.
@@ -79,8 +79,9 @@ impl Passwords<'_> {
         if is_disabled || has_incapable_learner || member.has_java_members() {
             return Some(PasswordKind::Computed);
         }
-        let are_all_connected = links().all(is_open) && member.disconnected_members().next().is_none();
-        are_all_connected.then_some(PasswordKind::Secret)
+        let has_allowed = |sid| member.has_allowed_secret_passwords(sid);
+        let are_all_known = links().all(is_open) && member.disconnected_members().all(has_allowed);
+        are_all_known.then_some(PasswordKind::Secret)
     }
 
     fn is_capable(&self, link: LinkId) -> bool {
