@@ -97,6 +97,34 @@ impl Ensemble {
         }
     }
 
+    /// Like `start`, with each member's client address in its `server.N` line.
+    pub fn start_with_client_ports(kinds: &[Kind], settings: Settings) -> Self {
+        let mut ensemble = Self::prepare(kinds, settings);
+        ensemble.list_client_ports();
+        for index in 0..kinds.len() {
+            ensemble.spawn(index);
+        }
+        ensemble.wait_until_all_serve();
+        ensemble
+    }
+
+    /// Adds each member's client address to its `server.N` line in every zoo.cfg. No member may be running.
+    pub fn list_client_ports(&mut self) {
+        for listed in 0..self.size() {
+            let line = self.line(listed);
+            let (key, value) = line.split_once('=').expect("a line has a key");
+            for member in &mut self.members {
+                member.change_settings(|settings| settings.without(key).line(key, value));
+            }
+        }
+    }
+
+    /// Returns a member's `server.N` line without its client address.
+    pub fn line_without_client(&self, index: usize) -> String {
+        let peer = &self.peers[index];
+        format!("{}={peer}", peer.key())
+    }
+
     /// Returns the number of members.
     pub fn size(&self) -> usize {
         self.members.len()
@@ -137,7 +165,7 @@ impl Ensemble {
         self.members.iter().map(Server::address).collect()
     }
 
-    /// Returns a member's `server.N` line including its client address, as `reconfig` expects it.
+    /// Returns a member's `server.N` line including its client address.
     pub fn line(&self, index: usize) -> String {
         let peer = &self.peers[index];
         format!("{}={peer};{}", peer.key(), self.address(index))

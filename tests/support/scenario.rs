@@ -148,7 +148,12 @@ impl Run {
     }
 
     /// Starts the ensemble with a scenario's own settings, followed by those of this run.
-    fn start(&self, mut settings: Settings) -> Ensemble {
+    fn start(&self, settings: Settings) -> Ensemble {
+        Ensemble::start(&self.kinds, self.complete(settings))
+    }
+
+    /// Returns `settings` with those of this run.
+    fn complete(&self, mut settings: Settings) -> Settings {
         for (key, value) in &self.lines {
             settings = settings.line(key, value);
         }
@@ -161,8 +166,7 @@ impl Run {
         if let Some(network) = &self.network {
             settings = settings.on(network);
         }
-        settings = settings.observers(self.observers).drivers(&self.drivers);
-        Ensemble::start(&self.kinds, settings)
+        settings.observers(self.observers).drivers(&self.drivers)
     }
 }
 

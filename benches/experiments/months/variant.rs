@@ -123,6 +123,7 @@ impl Deployment {
 
         let kinds = vec![variant.kind(); MEMBERS];
         let mut ensemble = Ensemble::prepare(&kinds, variant.settings(&authority));
+        ensemble.list_client_ports();
         let tls_addresses: Vec<_> = (0..MEMBERS).map(|_| free_address()).collect();
         for (member, (cgroup, address)) in cgroups.iter().zip(&tls_addresses).enumerate() {
             ensemble.change_settings(member, |settings| {

@@ -308,12 +308,18 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
     }
 }
 
-/// Reads and watches the configuration, and returns the addresses of the members that have a client port.
+/// Reads and watches the configuration, and returns the addresses of the members that have a client port. Returns
+/// `None` if a member's line does not show where it serves, because the others alone would be too few.
 async fn watch_client_addresses(client: &Client, known: &[Address]) -> Option<Vec<Address>> {
     let Ok(Some(node)) = client.get(CONFIG, SET_WATCH).await else {
         return None;
     };
     let config = parse(&node.data).ok()?;
+    for (sid, spec) in config.members() {
+        if spec.client.is_none() && !config.secure_clients().contains_key(sid) {
+            return None;
+        }
+    }
     let with_client_port = config.members().values().filter(|spec| spec.client.is_some());
     Some(with_client_port.map(|spec| client_address(spec, &known[0])).collect())
 }

@@ -2,7 +2,7 @@
 //!
 //! [`MembershipChange::apply`] applies the request's three text fields to the current configuration. The result is
 //! always usable: no quorum or election address is shared, there are enough voters, and a member can start with it
-//! ([`check_loadable`]).
+//! ([`check_loadable`]). Unless the request only removes members, all lines have a client address or none has.
 //!
 //! The leader separately checks that a quorum of the new members is in sync.
 
@@ -24,7 +24,7 @@ const WEIGHT_MAX: u64 = 1 << 40;
 /// The fields of a reconfig request, as ZooKeeper clients send them. If `members` is set, the other two are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct MembershipChange<'a> {
-    /// Members to add or replace: a comma-separated list of `server.N=host:port:port[:role];[host:]port`. The `server.`
+    /// Members to add or replace: a comma-separated list of `server.N=host:port:port[:role][;[host:]port]`. The `server.`
     /// prefix is optional, as in zkCli's help and in ZooKeeper.
     pub joining: Option<&'a str>,
     /// Comma-separated ids of the members to remove.
@@ -49,6 +49,19 @@ pub enum ChangeError {
     /// A member's line or weight is not allowed in a configuration file. The text describes what is wrong.
     #[error("server {} {}", .0.to_u64(), .1)]
     Member(Sid, &'static str),
+    /// Only some members have a client address. Clients that follow the list, such as Curator, would use only those.
+    #[error(
+        "server {} has a client port and server {} has none, so Curator would use only some members: end every \
+         member's line with its client port, as in ';2181', in one request, or leave the port out of all lines",
+        .with.to_u64(),
+        .without.to_u64()
+    )]
+    ClientAddresses {
+        /// A member whose line has a client address.
+        with: Sid,
+        /// A member whose line has none.
+        without: Sid,
+    },
     /// The new configuration has too few voters.
     #[error("too few voters: the new configuration has {found}, but needs at least {needed}{}", voters_advice(*.found))]
     Voters {
@@ -69,8 +82,7 @@ fn voters_advice(found: usize) -> &'static str {
 }
 
 /// The error for a malformed entry in `joining`.
-const MALFORMED_JOINING: ChangeError =
-    ChangeError::Text("server.N=host:port:port[:role];[host:]port, with all three ports");
+const MALFORMED_JOINING: ChangeError = ChangeError::Text("server.N=host:port:port[:role][;[host:]port]");
 
 impl MembershipChange<'_> {
     /// Applies the change to `current` and returns the new configuration with `version`. `voters_min` is 2 if a single
@@ -90,6 +102,10 @@ impl MembershipChange<'_> {
         };
         check_addresses(&next)?;
         check_loadable(&next, voters_min)?;
+        let only_removes = self.members.is_none() && list_items(self.joining).next().is_none();
+        if !only_removes {
+            check_client_addresses(&next)?;
+        }
         Ok(Arc::new(next))
     }
 
@@ -181,9 +197,7 @@ fn parse_joining(line: &str) -> Result<EnsembleConfig, ChangeError> {
     let joining = parse(&format!("server.{id}={spec}"))?;
 
     let is_one_member = joining.members().len() == 1 && !joining.is_hierarchical();
-    let has_client_port = joining.members().values().all(|member| member.client.is_some());
-    let has_secure_port = !joining.secure_clients().is_empty();
-    if !is_one_member || !(has_client_port || has_secure_port) {
+    if !is_one_member {
         return Err(MALFORMED_JOINING);
     }
     Ok(joining)
@@ -219,6 +233,16 @@ fn check_addresses(config: &EnsembleConfig) -> Result<(), ChangeError> {
         }
     }
     Ok(())
+}
+
+/// Checks that all members have a client address, with or without TLS, or that none has.
+fn check_client_addresses(config: &EnsembleConfig) -> Result<(), ChangeError> {
+    let has_address = |sid: &Sid| config.members()[sid].client.is_some() || config.secure_clients().contains_key(sid);
+    let sids = || config.members().keys().copied();
+    match (sids().find(has_address), sids().find(|sid| !has_address(sid))) {
+        (Some(with), Some(without)) => Err(ChangeError::ClientAddresses { with, without }),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -288,7 +312,6 @@ mod tests {
     #[test]
     fn invalid_changes_are_rejected() {
         for malformed in [
-            "server.4=d:1:2",
             "server.4=d:1;3",
             "nonsense",
             "group.1=1",
@@ -318,6 +341,35 @@ mod tests {
         for taken in ["a:1", "d:2", "e:1"] {
             assert_eq!(with_client(taken), Err(ChangeError::Address(Sid::new(4))), "{taken}");
         }
+    }
+
+    #[test]
+    fn all_members_have_a_client_address_or_none_has() {
+        let add = |current: &str, joining| {
+            let change = MembershipChange {
+                joining: Some(joining),
+                leaving: Some("9"),
+                members: None,
+            };
+            change.apply(&EnsembleConfig::parse(current).unwrap(), 7, 1).map(drop)
+        };
+        let partial = |with, without| {
+            Err(ChangeError::ClientAddresses {
+                with: Sid::new(with),
+                without: Sid::new(without),
+            })
+        };
+
+        let none = "server.1=a:1:2\nserver.2=b:1:2";
+        assert_eq!(add(none, "3=c:1:2;3"), partial(3, 1));
+        assert_eq!(add(none, "3=c:1:2"), Ok(()));
+        assert_eq!(add(none, "1=a:1:2;3,2=b:1:2;3,3=c:1:2;3"), Ok(()));
+        assert_eq!(add(THREE, "4=d:1:2"), partial(1, 4));
+        assert_eq!(add(THREE, "3=c:1:2;;4"), Ok(()), "a member may serve only TLS");
+
+        let some = "server.1=a:1:2\nserver.2=b:1:2;3\nserver.9=z:1:2;3";
+        assert_eq!(add(some, ""), Ok(()), "a member can always be removed");
+        assert_eq!(add(some, "1=a:1:2;3"), Ok(()));
     }
 
     #[test]

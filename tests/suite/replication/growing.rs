@@ -157,7 +157,9 @@ fn reconfig_explains_its_refusals_and_allows_a_single_voter() {
     let (peer_ports, _) = second_line.split_once(';').expect("the line has a client port");
     let without_client = reconfig(&ensemble, &["--add", peer_ports]);
     assert!(
-        without_client.stderr.contains("with all three ports"),
+        without_client
+            .stderr
+            .contains("server 1 has a client port and server 2 has none"),
         "{without_client:?}"
     );
     reconfig(

@@ -1,5 +1,7 @@
 //! The `reconfig` command against three members: its dry runs, its changes, and its error messages.
 
+mod client_addresses;
+mod client_ports;
 mod loadable;
 mod stale;
 
@@ -92,7 +94,7 @@ fn check_previews(ensemble: &Ensemble, leader_sid: &str) {
         assert!(handover.stdout.contains(phrase), "{phrase}\n{}", handover.stdout);
     }
 
-    let unconnected = preview(&["--add", "server.9=127.0.0.1:1:2;3"]).expect_success("a dry run");
+    let unconnected = preview(&["--add", "server.9=127.0.0.1:1:2"]).expect_success("a dry run");
     let warning = "server.9  joins and votes; is not connected";
     assert!(unconnected.stdout.contains(warning), "{unconnected:?}");
 

@@ -43,7 +43,7 @@ impl Change<'_> {
 /// Removes each voter in turn, and adds it again without data.
 pub(crate) fn run(run: &Run) {
     let settings = Settings::new().line("reconfigEnabled", true).line("skipACL", "yes");
-    let mut ensemble = run.start(settings);
+    let mut ensemble = Ensemble::start_with_client_ports(&run.kinds, run.complete(settings));
     let load = start_load(&ensemble, run);
     load.wait_for_writes(WRITES);
 

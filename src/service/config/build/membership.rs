@@ -103,6 +103,7 @@ pub(super) fn build(
     }
     reject_unsupported(settings);
     check_lines(settings, listed);
+    check_client_ports(settings, listed);
     check_voter_count(settings, listed);
     check_my_id(settings, listed, my_id);
 
@@ -211,6 +212,18 @@ fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
             let text = "has an id above 255: session ids may collide between members whose ids have the same low byte";
             settings.warnings.push(line.diagnostic(text));
         }
+    }
+}
+
+/// Warns if only some lines have a client port. Clients that follow the list would use only those members.
+fn check_client_ports(settings: &mut Settings, listed: &[ServerLine]) {
+    let has_port = |line: &ServerLine| line.member.client.is_some() || line.member.secure_client.is_some();
+    if listed.iter().any(has_port)
+        && let Some(line) = listed.iter().find(|line| !has_port(line))
+    {
+        let text = "has no client port although another line has one, so Curator does not use this member; end every \
+                    line with its client port, or none";
+        settings.warnings.push(line.diagnostic(text));
     }
 }
 

@@ -28,7 +28,7 @@ use crate::options::files::FileOrStream;
 pub(crate) struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
-    /// Add a member, or change an existing one: `server.N=host:port:port[:role];[host:]port`. May be repeated.
+    /// Add a member, or change an existing one: `server.N=host:port:port[:role][;[host:]port]`. Give the client port only if all members' lines have one. May be repeated.
     #[arg(long, value_name = "MEMBER")]
     add: Vec<String>,
     /// Remove the member with this server id, which must exist. May be repeated.

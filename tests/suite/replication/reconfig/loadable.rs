@@ -12,7 +12,7 @@ use support::ensemble::Ensemble;
 use support::random::Random;
 use support::server::{Kind, free_address};
 use support::wire::{code, opcode};
-use zab::change::MembershipChange;
+use zab::change::{ChangeError, MembershipChange};
 use zab::config::EnsembleConfig;
 
 use super::{add_request, reconfigurable, replace_request, served_list};
@@ -55,7 +55,7 @@ fn the_leader_refuses_a_line_with_two_addresses() {
 /// conflict.
 #[test]
 fn the_leader_accepts_members_that_share_a_client_address() {
-    let ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
+    let ensemble = Ensemble::start_with_client_ports(&vec![under_test(); 3], reconfigurable());
     let client = free_address();
     let observer = |sid| {
         format!(
@@ -322,7 +322,12 @@ fn every_list_that_starts_is_accepted_as_a_change() {
         };
         let version = 1;
         let voters_min = 1;
-        assert_eq!(change.apply(&current, version, voters_min).map(drop), Ok(()), "{list}");
+        // A list with only some client ports starts with a warning.
+        let changed = change.apply(&current, version, voters_min);
+        assert!(
+            matches!(changed, Ok(_) | Err(ChangeError::ClientAddresses { .. })),
+            "{changed:?}: {list}"
+        );
         started += 1;
     }
     // The test would prove little if the generator produced mostly invalid lists.

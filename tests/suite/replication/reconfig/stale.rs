@@ -89,7 +89,11 @@ fn start_grown(stale: StaleConfig) -> Ensemble {
         ensemble.restart(index);
     }
 
-    let joining = format!("{},{}", ensemble.line(3), ensemble.line(4));
+    let joining = format!(
+        "{},{}",
+        ensemble.line_without_client(3),
+        ensemble.line_without_client(4)
+    );
     ensemble
         .session(0)
         .call(opcode::RECONFIG, &add_request(&joining))
@@ -340,7 +344,7 @@ fn an_edit_applies_after_a_reconfig_that_could_not_rewrite_the_configuration() {
     prevent_rewrite(&ensemble, 0);
 
     let mut session = ensemble.session(ensemble.wait_for_agreement());
-    let observer = "server.4=127.0.0.1:1:2:observer;127.0.0.1:3";
+    let observer = "server.4=127.0.0.1:1:2:observer";
     session
         .call(opcode::RECONFIG, &add_request(observer))
         .expect("all voters run");
@@ -419,7 +423,7 @@ fn a_saved_directory_shows_that_its_configuration_was_edited() {
 fn a_member_at_another_address_suggests_only_a_stored_list() {
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
     let mut session = ensemble.session(ensemble.wait_for_agreement());
-    let observer = "server.4=127.0.0.1:1:2:observer;127.0.0.1:3";
+    let observer = "server.4=127.0.0.1:1:2:observer";
     session
         .call(opcode::RECONFIG, &add_request(observer))
         .expect("all voters run");

@@ -157,7 +157,7 @@ fn a_new_members_ticket_is_accepted_immediately() {
     });
     assert_eq!(ensemble.mode(2), None);
 
-    let line = ensemble.line(2).replacen("127.0.0.1", "127.0.0.3", 1);
+    let line = ensemble.line_without_client(2).replacen("127.0.0.1", "127.0.0.3", 1);
     let leader = ensemble.address(ensemble.wait_for_leader()).to_string();
     ringkeeper(&["reconfig", "--server", &leader, "--add", &line], None).expect_success("a member with a new host");
     ensemble.wait_until_serving(2);
