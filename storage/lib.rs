@@ -52,7 +52,9 @@ pub use error::{
 pub use generation::{generation_dir, move_generation, prepare_generation, remove_generation, trim_generation};
 pub use inspect::{LogPresence, LogSummary};
 pub use lock::DirLock;
-pub use log::{Located, Log, LogCursor, LogOptions, Truncated, Window, WindowEvent, Written, WrittenBy};
+pub use log::{
+    Located, Log, LogCursor, LogOptions, RECORD_LEN_MAX, Truncated, Window, WindowEvent, Written, WrittenBy,
+};
 pub use mem::MemDisk;
 pub use os::OsDisk;
 pub use recover::{LogReader, LogScan, Recovered, TornTail};

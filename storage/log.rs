@@ -61,7 +61,8 @@ pub struct LogOptions {
     pub dir: PathBuf,
     /// Length of a new segment, in bytes; a multiple of [`BLOCK`]. ZooKeeper's preAllocSize maps onto it.
     pub segment_len: u64,
-    /// The maximum payload length, in bytes. At most a quarter of the maximum segment length.
+    /// The longest payload for which the log keeps space, in bytes. A longer one, up to [`RECORD_LEN_MAX`], is accepted
+    /// once there is space for it.
     pub record_len_max: usize,
     /// The most bytes that may wait for a sync. At most half a segment. A longer record is accepted only if nothing
     /// else is pending.
@@ -131,8 +132,8 @@ impl LogOptions {
     }
 }
 
-/// The upper limit of `record_len_max` for any log.
-const RECORD_LEN_MAX: usize = (SEGMENT_LEN_MAX / 4) as usize - BLOCK;
+/// The maximum payload length of any log, in bytes: about a quarter of the maximum segment length.
+pub const RECORD_LEN_MAX: usize = (SEGMENT_LEN_MAX / 4) as usize - BLOCK;
 
 /// Returns the length of the shortest segment that holds a record of `len` bytes.
 fn segment_len_for(len: usize) -> u64 {
@@ -214,7 +215,7 @@ impl<D: Disk> Log<D> {
     /// As [`append`](Log::append).
     pub(crate) fn append_parts(&self, seq: u64, parts: &[&[u8]]) -> Result<(), AppendError> {
         let payload_len: usize = parts.iter().map(|part| part.len()).sum();
-        if payload_len > self.options.record_len_max {
+        if payload_len > RECORD_LEN_MAX {
             return Err(AppendError::TooLong);
         }
 
@@ -406,7 +407,7 @@ impl<D: Disk> Log<D> {
         let state = self.state.borrow();
         let len = record::record_len(payload_len);
         let fits_next_segment = || state.next.is_some() && segment_len_for(len) <= self.next_len.get();
-        payload_len <= self.options.record_len_max
+        payload_len <= RECORD_LEN_MAX
             && state.failed.is_none()
             && self.fits_pending_limit(&state, len)
             && (state.fits(len) || fits_next_segment())

@@ -224,15 +224,12 @@ fn parts_are_one_payload() {
 }
 
 #[test]
-fn maximum_length_record_is_accepted_and_a_longer_one_rejected() {
+fn a_record_may_exceed_the_configured_length_but_not_the_maximum() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     block_on(log.prepare_next()).unwrap();
-    let longest = vec![9; options().record_len_max];
-    assert_eq!(
-        log.append(1, &[longest.as_slice(), b"x"].concat()),
-        Err(AppendError::TooLong)
-    );
+    let longest = vec![9; options().record_len_max + 1];
+    assert_eq!(log.append(1, &vec![0; RECORD_LEN_MAX + 1]), Err(AppendError::TooLong));
 
     log.append(1, &longest).unwrap();
     block_on(log.sync()).unwrap();

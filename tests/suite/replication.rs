@@ -15,6 +15,7 @@ mod mixed_ensemble;
 mod modes;
 mod reconfig;
 mod recover;
+mod request_limits;
 mod slow_disk;
 mod strangers;
 mod wiped;

@@ -25,6 +25,9 @@ const IDENTITIES_MAX: usize = 16 * 1024;
 /// ZooKeeper's minimum for `jute.maxbuffer.extrasize`.
 const EXTRA_MIN: usize = 1024;
 
+/// The name of a packet's data in errors.
+const DATA: &str = "data";
+
 /// Size limits for the parts of a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
@@ -65,6 +68,16 @@ pub enum FramingError {
         /// The packet's type field.
         kind: i32,
     },
+}
+
+impl FramingError {
+    /// Returns the length of a packet's data, if the only fault is that it exceeds the limit.
+    pub fn excessive_data_len(&self) -> Option<usize> {
+        match *self {
+            FramingError::Length { of: DATA, raw, .. } => usize::try_from(raw).ok(),
+            FramingError::Length { .. } | FramingError::NullIdentity { .. } => None,
+        }
+    }
 }
 
 /// The part of the packet to parse next.
@@ -122,11 +135,18 @@ impl Decoder {
         self.needed_len
     }
 
+    /// Replaces the limits. After an [excessive data length](FramingError::excessive_data_len), decoding then continues
+    /// with the same packet.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
     /// Returns the packet at the start of `received`, with a copy of its data, and its length. Returns `None` while the
     /// packet is incomplete. Until a packet is returned, `received` must start with the same bytes on every call.
     ///
     /// # Errors
-    /// If the bytes are not a valid packet. The decoder cannot be used after that.
+    /// If the bytes are not a valid packet. The decoder cannot be used after that, except with
+    /// [higher limits](Decoder::set_limits).
     pub fn decode(&mut self, received: &[u8]) -> Result<Option<(RawPacket, usize)>, FramingError> {
         let Some(packet_len) = self.scan(received)? else {
             return Ok(None);
@@ -165,7 +185,7 @@ impl Decoder {
     fn take_head(&mut self, received: &[u8]) -> Result<(), FramingError> {
         self.kind = int_at(received, 0);
         let raw_len = int_at(received, HEAD_LEN - INT_LEN);
-        let len = self.check_length("data", raw_len, self.limits.data_len_max)?;
+        let len = self.check_length(DATA, raw_len, self.limits.data_len_max)?;
         self.data = len.map(|len| HEAD_LEN..HEAD_LEN + len);
         self.advance(Stage::IdentityCount, HEAD_LEN + len.unwrap_or(0), INT_LEN);
         Ok(())

@@ -43,6 +43,7 @@ mod priority;
 mod reaping;
 mod removed_files;
 mod repairs;
+mod request_limits;
 mod scrubbing;
 mod sessions;
 mod slow_transfers;

@@ -318,7 +318,7 @@ fn log_options(config: &Config) -> LogOptions {
     // The directory stays empty until `StoreOptions::log_at` chooses a generation.
     let mut options = LogOptions::new("", salt);
     // A record holds a client's request plus the data that the server adds to it. Neither part exceeds
-    // `jute.maxbuffer`, so a record needs at most twice that limit.
+    // `jute.maxbuffer`, so a record needs at most twice that limit. Only a member with a higher limit causes longer ones.
     options.record_len_max = config.ensemble.jute_max_buffer_bytes as usize * 2;
     options.force_sync = settings.force_sync;
     options.with_segment_len(u64::from(settings.segment_size_kib) * 1024)

@@ -75,7 +75,7 @@ impl Clients {
     }
 
     /// Closes the connections whose requests would be repeated to the same leader for a second time. One of them may be
-    /// why the leader closes the link, for example because it exceeds the leader's `jute.maxbuffer`.
+    /// why the leader closes the link, for example because it exceeds a ZooKeeper leader's `jute.maxbuffer`.
     pub(crate) fn abandon_repeated(&mut self) {
         for session in self.forwarded.mark_repeated() {
             tracing::info!(%session, "closing a connection: the link to the leader was lost twice during its request");

@@ -38,6 +38,7 @@ use super::frontends::Frontends;
 use super::member::Member;
 use super::sessions::{Owner, Sessions};
 use crate::mailbox::messages::{Committed, NewSession, ReplyTo, ToFrontend, ToReplica, Write};
+use forwarded::txn_len_max;
 use sliced::SlicedWrite;
 use unanswered::Unanswered;
 
@@ -271,6 +272,7 @@ impl Leading<'_> {
         let Sequencer { prep, settings, .. } = &mut *self.sequencer;
         settings.data_limit_bytes = self.db.data_limit_bytes();
         settings.ephemerals_max = self.db.ephemerals_max();
+        settings.txn_len_max = txn_len_max(self.db.settings(), source.frame.map_or(0, Bytes::len));
         let context = PrepContext {
             session: source.session,
             session_state,

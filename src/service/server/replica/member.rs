@@ -42,7 +42,7 @@ use zab::settings::ZabLimits;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use crate::replica::sessions::LearnerLink;
-use connections::QuorumConnections;
+use connections::{InvalidPacket, QuorumConnections};
 use contact::Contact;
 pub(super) use reconfig::SaveUrgency;
 
@@ -77,7 +77,7 @@ pub struct MemberParts {
     pub limits: ZabLimits,
     /// The epochs recovered from disk.
     pub epochs: Epochs,
-    /// The maximum packet size: `jute.maxbuffer` plus overhead.
+    /// The maximum packet size for peers that are not known to be members: `jute.maxbuffer` plus overhead.
     pub packet_limits: proto::quorum::Limits,
     /// The connect timeout in ms.
     pub dial_timeout_ms: u32,
@@ -415,6 +415,14 @@ impl Member {
     /// Whether the learner on `link` is up to date, so that it may forward requests.
     pub(super) fn is_serving(&self, link: LinkId) -> bool {
         self.learner(link).is_some_and(|learner| learner.is_serving)
+    }
+
+    /// Lets `link` continue after `invalid`, if that is only a long packet from the leader or from a listed learner that
+    /// is up to date. Returns whether it does. Any other peer can make this member buffer only what its settings allow.
+    pub(super) fn accept_long_packet(&mut self, link: LinkId, direction: Direction, invalid: &InvalidPacket) -> bool {
+        let is_member = |learner: &LearnerHandler| learner.is_serving && self.config.member(learner.sid).is_some();
+        let is_trusted = direction == Direction::FromLeader || self.learner(link).is_some_and(is_member);
+        is_trusted && self.connections.accept_long_packet(link, invalid)
     }
 
     /// Whether the learner on `link` runs Ringkeeper.

@@ -9,6 +9,7 @@ use ids::SessionId;
 use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use tree::code::Code;
+use tree::prep::PrepSettings;
 use tree::request::Request;
 use tree::session::SessionState;
 use zab::message::LinkId;
@@ -150,4 +151,14 @@ impl Leading<'_> {
     fn member(&mut self) -> &mut Member {
         self.member.as_mut().expect("only a member has learners")
     }
+}
+
+/// Returns the limit for the transaction of a request. A request above this server's `jute.maxbuffer` comes from a member
+/// with a higher one, which would allow twice its length.
+#[inline]
+pub(super) fn txn_len_max(own: &PrepSettings, request_len: usize) -> usize {
+    if request_len <= own.request_len_max {
+        return own.txn_len_max;
+    }
+    own.txn_len_max.max((2 * request_len).min(storage::RECORD_LEN_MAX))
 }

@@ -7,6 +7,8 @@
 //! Invariant: each packet is returned once, in order. Bytes are acknowledged to the link (`Taken`) only after they are
 //! handled or held, so a peer is never read faster than its packets are processed.
 //!
+//! A packet that exceeds this member's `jute.maxbuffer` closes its connection, unless `accept_long_packet` is called.
+//!
 //! A connection returns packets for one slice of work per turn. The rest is *deferred*.
 
 mod held;
@@ -131,6 +133,8 @@ pub(crate) struct QuorumConnections {
     proposals: SharedProposals,
     /// The number of outgoing connections so far, from which each gets its id.
     dials: u64,
+    /// Whether this member has warned that another has a higher `jute.maxbuffer`.
+    has_warned_of_limit: bool,
 }
 
 impl QuorumConnections {
@@ -147,6 +151,7 @@ impl QuorumConnections {
             dirty: Vec::new(),
             proposals: SharedProposals::default(),
             dials: 0,
+            has_warned_of_limit: false,
         }
     }
 
@@ -298,6 +303,41 @@ impl QuorumConnections {
     pub(crate) fn supports(&self, link: LinkId, capability: u32) -> bool {
         self.socket_of(link)
             .is_some_and(|socket| self.by_socket[&socket].capabilities.has(capability))
+    }
+
+    /// Lets `link` continue after `invalid`, if that is a packet which only exceeds this member's settings. Returns
+    /// whether it does. The link's packets may then be as long as any log record.
+    pub(crate) fn accept_long_packet(&mut self, link: LinkId, invalid: &InvalidPacket) -> bool {
+        let InvalidPacket::Framing(error) = invalid else {
+            return false;
+        };
+        let data_len_max = storage::RECORD_LEN_MAX;
+        let Some(len) = error.excessive_data_len().filter(|len| *len <= data_len_max) else {
+            return false;
+        };
+        let Some(connection) = self.on_link(link) else {
+            return false;
+        };
+        connection.decoder.set_limits(Limits { data_len_max });
+        self.warn_if_too_long(link, len);
+        true
+    }
+
+    /// Warns once if the member on `link` has sent `len` bytes at once, and this member's settings do not allow that.
+    pub(crate) fn warn_if_too_long(&mut self, link: LinkId, len: usize) {
+        if len <= self.limits.data_len_max || self.has_warned_of_limit {
+            return;
+        }
+        self.has_warned_of_limit = true;
+        let peer = self
+            .on_link(link)
+            .and_then(|connection| connection.sid)
+            .map(Sid::to_u64);
+        tracing::warn!(
+            peer,
+            "another member has sent a write of {len} bytes, which this member's jute.maxbuffer does not allow its own \
+             clients; start all members with the same -Djute.maxbuffer"
+        );
     }
 
     /// Returns the connection with this socket id.

@@ -476,6 +476,7 @@ impl ZabHandler<'_> {
             }
             Ok(Some(packet)) => self.on_packet(link, packet),
             Ok(None) => return false,
+            Err(invalid) if self.member.accept_long_packet(link, direction, &invalid) => {}
             Err(invalid) => self.disconnect_peer(link, &invalid.to_string()),
         }
         true

@@ -43,6 +43,8 @@ pub(crate) struct IncomingSnapshot {
     loader: Option<TreeLoader>,
     /// The number of body bytes passed to the log so far.
     body_len: u64,
+    /// The length of the longest value so far.
+    value_len_max: usize,
     /// The completed tree, while the log makes the file durable.
     tree: Option<Tree>,
     /// When bytes last arrived, by the protocol's clock. Time in which this member does not read the link also advances
@@ -69,6 +71,7 @@ impl IncomingSnapshot {
             decoder: Decoder::new(),
             loader: Some(loader),
             body_len: 0,
+            value_len_max: 0,
             tree: None,
             heard_at: member.clock(),
             replaced_starts: forks::epoch_starts(db),
@@ -115,6 +118,7 @@ impl IncomingSnapshot {
             connection.put_back(Bytes::copy_from_slice(&self.decoder.rest()[signature_len..]));
             let metadata = self.finish();
             db.post_after_snapshot(ToLog::EndState { metadata });
+            member.connections.warn_if_too_long(link, self.value_len_max);
         }
         Ok(true)
     }
@@ -161,6 +165,9 @@ impl IncomingSnapshot {
             .expect("the loader exists until the snapshot is complete");
         let mut batch = Batch::default();
         while let Some(item) = self.decoder.next_item()? {
+            if let codec::snapshot::Item::Node { data: Some(data), .. } = &item {
+                self.value_len_max = self.value_len_max.max(data.len());
+            }
             batch.push(item, loader.hasher());
             if batch.is_full() {
                 batch.load(loader)?;
