@@ -9,6 +9,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 #[cfg(feature = "tls")]
 use std::sync::Arc;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 #[cfg(feature = "tls")]
@@ -21,6 +22,7 @@ use crate::connect_string::Address;
 type Describe = fn(&rustls::Error) -> String;
 
 static PROCESS_WIDE: OnceLock<Tls> = OnceLock::new();
+static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
 
 /// The TLS settings of a client. A [`rustls::ClientConfig`] converts into them.
 #[cfg(feature = "tls")]
@@ -108,9 +110,14 @@ pub fn enable(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static, 
     });
 }
 
+/// Turns the process-wide TLS settings off or on again. A server uses its own only while it has no plaintext port.
+pub fn set_suspended(is_suspended: bool) {
+    IS_SUSPENDED.store(is_suspended, Ordering::Relaxed);
+}
+
 /// Returns the process-wide TLS settings, or `None` if TLS is not enabled.
 pub fn process_wide() -> Option<&'static Tls> {
-    PROCESS_WIDE.get()
+    PROCESS_WIDE.get().filter(|_| !IS_SUSPENDED.load(Ordering::Relaxed))
 }
 
 /// Returns the current configuration of the process-wide TLS settings, or `None` if TLS is not enabled.

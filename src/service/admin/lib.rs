@@ -214,6 +214,12 @@ impl AdminResponse {
     }
 }
 
+/// Returns the configuration in effect, whose client ports may differ from those at startup.
+fn current_config(admin: &AdminState) -> Arc<Config> {
+    let reloaded = admin.reloads.latest();
+    reloaded.unwrap_or_else(|| Arc::new(admin.config.clone()))
+}
+
 /// Returns the address at which this server can connect to itself as a client. This is the TLS port if there is no
 /// plaintext port.
 pub fn own_address(local: &LocalSettings) -> Address {

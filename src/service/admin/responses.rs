@@ -44,7 +44,7 @@ pub(super) fn configuration(admin: &AdminState, _: &StatusReport) -> Fields {
     let ensemble = &admin.config.ensemble;
     let dir = |dir: &PathBuf| dir.join("version-2").display().to_string();
     Ok(json!({
-        "client_port": match local.client_port {
+        "client_port": match crate::current_config(admin).local.client_port {
             0 => -1,
             port => i32::from(port),
         },

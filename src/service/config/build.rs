@@ -30,6 +30,8 @@ mod secure_port;
 mod segment;
 mod tls;
 
+pub use client_port::listen_addresses;
+
 /// The data directory of a server that has no zoo.cfg.
 const DATA_DIR_DEFAULT: &str = "ringkeeper-data";
 /// The `tickTime` without a zoo.cfg, as in ZooKeeper's sample file. The default with a zoo.cfg is in the key table.
@@ -66,6 +68,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id_text: Op
     let membership = membership::build(settings, &members, groups, &my_id, tick_time_ms, logins.as_ref());
     report_member_problems(settings, membership.as_ref());
 
+    let may_get_secure_port = tls.is_none() && membership.is_some() && ensemble.reconfig_enabled;
     let local = LocalSettings {
         file: file.map(absolute),
         data_dir,
@@ -95,6 +98,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id_text: Op
         read_only_mode: settings.bool("readonlymode.enabled"),
         admin: admin::build(settings),
         tls,
+        unused_tls: may_get_secure_port.then(|| tls::unused_for_clients(settings)).flatten(),
         proxy_protocol: proxy_protocol::build(settings, client_port),
         auth: auth::build(settings, logins.as_ref()),
         storage: storage(settings),

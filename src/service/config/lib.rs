@@ -29,6 +29,7 @@ mod limits;
 mod load;
 mod members;
 mod membership;
+mod open_ports;
 mod origin;
 mod proxy_protocol;
 mod rewrite;
@@ -42,12 +43,14 @@ pub use audit::Audit;
 pub use auth::{
     Auth, DigestAlgorithm, MemberLogin, MemberLoginMethod, MemberTicket, MemberVerifier, Sasl, Secret, TicketVerifier,
 };
+pub use build::listen_addresses;
 pub use keys::listing;
 pub use limits::{
     ConnectionThrottle, Containers, LargeRequests, LimitSettings, MultiReadLimits, RequestThrottle, Whitelist,
 };
 pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, load_texts, without_secrets};
 pub use membership::{EarlyCommit, ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
+pub use open_ports::{Endpoint, OpenPorts};
 pub use origin::{ConfigDiagnostic, Origin};
 pub use proxy_protocol::ProxyProtocol;
 pub use rewrite::{ClientPort, ClientPorts, rewrite};
@@ -185,6 +188,9 @@ pub struct LocalSettings {
     pub admin: AdminSettings,
     /// TLS for client connections. Default `None` (disabled).
     pub tls: Option<ClientTls>,
+    /// The settings for a secure client port that a reconfiguration may add. `None` if `tls` is set, or if there are no
+    /// usable key stores.
+    pub unused_tls: Option<ClientTls>,
     /// The port for load balancers that send the PROXY protocol.
     pub proxy_protocol: ProxyProtocol,
     /// Authentication and authorization settings.

@@ -23,7 +23,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use config::{ClientPort, ClientPorts, Config, LocalSettings, Membership};
+use config::{ClientPort, ClientPorts, Config, Endpoint, LocalSettings, Membership};
 use ids::{Sid, Zxid};
 use process::error::RunError;
 use runtime::blocking::ThreadPool;
@@ -192,7 +192,7 @@ pub async fn save<H: Host>(
 }
 
 /// Returns where the ports of member `me` are configured once `list` is saved. If its line has no client port of either
-/// kind, the member keeps the one that it has, so that it can start again.
+/// kind, the member keeps those that it has, so that it can start again.
 fn client_ports(local: &LocalSettings, list: &EnsembleConfig, me: Sid) -> ClientPorts {
     let lists_plaintext = list.member(me).is_some_and(|own| own.client.is_some());
     let lists_secure = list.secure_clients().contains_key(&me);
@@ -207,17 +207,12 @@ fn client_ports(local: &LocalSettings, list: &EnsembleConfig, me: Sid) -> Client
         return ClientPorts::new(place(lists_plaintext), place(lists_secure));
     }
 
-    let secure_port = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
-    match secure_port {
-        Some((addresses, port)) if local.client_port == 0 => {
-            let secure = ClientPort::Unlisted(addresses.first().copied(), *port);
-            ClientPorts::new(ClientPort::Unset, secure)
-        }
-        _ => {
-            let plaintext = ClientPort::Unlisted(local.client_addresses.first().copied(), local.client_port);
-            ClientPorts::new(plaintext, ClientPort::Unset)
-        }
-    }
+    let place = |endpoint: Option<Endpoint>| match endpoint {
+        Some((addresses, port)) => ClientPort::Unlisted(addresses.first().copied(), port),
+        None => ClientPort::Unset,
+    };
+    let open = local.open_ports();
+    ClientPorts::new(place(open.plaintext), place(open.secure))
 }
 
 /// Records a list that a running member saves. A failure is only logged.

@@ -1,13 +1,14 @@
 //! Reloads the configuration file on SIGHUP.
 //!
 //! The [`Reloader`] reads the file, logs the changes, and publishes the new configuration through [`Reloads`]. Each
-//! executor then applies the settings that concern it.
+//! executor then applies the settings that concern it. A member publishes its client ports in the same way, when a
+//! reconfiguration changes them.
 //!
 //! Invariant: an invalid file changes nothing. Settings that need a restart keep their value, and a warning names them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use config::{Config, EffectiveSetting, LoadError, LoadedConfig, Origin, Secret};
+use config::{Config, EffectiveSetting, LoadError, LoadedConfig, OpenPorts, Origin, Secret};
 use event_listener::Event;
 use security::audit;
 
@@ -86,7 +87,10 @@ struct Reload {
     /// The first reload has the number 1.
     number: u64,
     config: Arc<Config>,
-    settings: Arc<[EffectiveSetting]>,
+    /// `None` until the file has been read again.
+    settings: Option<Arc<[EffectiveSetting]>>,
+    /// Whether a reconfiguration has changed the client ports since startup.
+    have_ports_moved: bool,
 }
 
 impl Reloads {
@@ -97,7 +101,27 @@ impl Reloads {
 
     /// Returns the settings as they are shown to operators, or `None` if there has been no reload since startup.
     pub fn latest_settings(&self) -> Option<Arc<[EffectiveSetting]>> {
-        self.latest_reload().map(|reload| reload.settings)
+        self.latest_reload()?.settings
+    }
+
+    /// Returns the current configuration, if its client ports have changed since startup.
+    pub fn latest_if_ports_moved(&self) -> Option<Arc<Config>> {
+        let reload = self.latest_reload()?;
+        reload.have_ports_moved.then_some(reload.config)
+    }
+
+    /// Publishes the current configuration with other client ports. `started` is the configuration from startup.
+    pub fn move_ports(&self, started: &Config, ports: OpenPorts) {
+        self.replace(|previous| {
+            let mut config = previous.map_or(started, |reload| &*reload.config).clone();
+            config.local.set_open_ports(ports);
+            Reload {
+                number: next_number(previous),
+                config: Arc::new(config),
+                settings: previous.and_then(|reload| reload.settings.clone()),
+                have_ports_moved: true,
+            }
+        });
     }
 
     /// Waits for a reload newer than number `seen`, and updates `seen`. Start with 0.
@@ -117,14 +141,25 @@ impl Reloads {
         }
     }
 
-    fn publish(&self, config: Config, settings: &[EffectiveSetting]) {
-        let mut latest = self.lock();
-        let previous_number = latest.as_ref().map_or(0, |reload| reload.number);
-        *latest = Some(Reload {
-            number: previous_number + 1,
-            config: Arc::new(config),
-            settings: settings.into(),
+    /// Publishes a reloaded configuration. It keeps the current client ports.
+    fn publish(&self, mut config: Config, settings: &[EffectiveSetting]) {
+        self.replace(|previous| {
+            let moved = previous.filter(|reload| reload.have_ports_moved);
+            if let Some(moved) = moved {
+                config.local.set_open_ports(moved.config.local.open_ports());
+            }
+            Reload {
+                number: next_number(previous),
+                config: Arc::new(config),
+                settings: Some(settings.into()),
+                have_ports_moved: moved.is_some(),
+            }
         });
+    }
+
+    fn replace(&self, next: impl FnOnce(Option<&Reload>) -> Reload) {
+        let mut latest = self.lock();
+        *latest = Some(next(latest.as_ref()));
         drop(latest);
         self.published.notify(usize::MAX);
     }
@@ -136,6 +171,10 @@ impl Reloads {
     fn lock(&self) -> MutexGuard<'_, Option<Reload>> {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn next_number(previous: Option<&Reload>) -> u64 {
+    previous.map_or(0, |reload| reload.number) + 1
 }
 
 /// Reads the configuration again and publishes the result.
@@ -205,9 +244,13 @@ impl Reloader {
             tracing::warn!("{warning}");
         }
 
-        let changes = changes(&self.effective, &loaded.effective);
+        let mut changes = changes(&self.effective, &loaded.effective);
         for change in &changes.applied {
             tracing::info!("{change}");
+        }
+        if loaded.config.local.open_ports() == self.open_ports() {
+            // A reconfiguration has rewritten the file, and the ports have already followed.
+            changes.after_restart.retain(|change| !is_of_client_port(change));
         }
         for change in &changes.after_restart {
             tracing::warn!("{change}: takes effect only after a restart");
@@ -223,6 +266,21 @@ impl Reloader {
             tracing::info!("new SASL logins use the updated login file and settings");
         }
     }
+
+    /// Returns the client ports that are in effect.
+    fn open_ports(&self) -> OpenPorts {
+        let latest = self.reloads.latest();
+        latest.as_deref().unwrap_or(&self.config).local.open_ports()
+    }
+}
+
+/// Returns whether `change` describes the number or the address of a client port.
+fn is_of_client_port(change: &str) -> bool {
+    let key = change.split(':').next().unwrap_or_default();
+    matches!(
+        key,
+        "clientPort" | "clientPortAddress" | "secureClientPort" | "secureClientPortAddress"
+    )
 }
 
 /// Returns whether SIGHUP applies a change of the setting `key` to a running server.

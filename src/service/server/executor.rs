@@ -7,12 +7,14 @@
 //! flight. It then sends `End` to the frontends and the log, which stop after receiving it.
 
 pub(crate) mod barrier;
+pub mod client_ports;
 mod compaction;
 pub mod connections;
 mod founder;
 pub(crate) mod frontend_tasks;
 pub(crate) mod housekeeping;
 mod limits;
+mod listed_ports;
 mod member;
 pub(crate) mod polling;
 mod release;
@@ -23,7 +25,6 @@ pub mod turn;
 pub(crate) mod wiring;
 
 use std::cell::{Cell, RefCell};
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -213,7 +214,7 @@ struct ExecutorState<H: Host> {
     paths: DataPaths,
     log: Option<LogRole<H::Disk>>,
     roles: Option<Rc<Roles>>,
-    accepting: Option<Task<io::Result<()>>>,
+    accepting: Option<Task<()>>,
     links: Option<Rc<Links>>,
     /// The number of client requests received on this executor since startup.
     requests: Rc<Cell<u64>>,

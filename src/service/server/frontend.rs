@@ -15,6 +15,7 @@
 //! Nothing here waits. The executor's tasks do all the awaiting.
 
 pub mod auth;
+mod closed_ports;
 pub(crate) mod connection;
 pub(crate) mod context;
 mod control;
@@ -179,6 +180,18 @@ impl Frontend {
     /// Applies a reloaded configuration.
     pub fn reload(&mut self, config: Config) {
         self.context.settings = Rc::new(self.context.settings.reloaded(config));
+    }
+
+    /// Stops the connections that the current client ports would not accept. Returns those that still await replies.
+    pub(crate) fn stop_connections_without_port(&mut self) -> Vec<ConnId> {
+        closed_ports::stop_connections(&mut self.conns, &self.context.settings.config.local)
+    }
+
+    /// Closes a connection, unless it is gone.
+    pub(crate) fn close(&mut self, id: ConnId) {
+        if let Some(conn) = self.conns.get(id) {
+            conn.close();
+        }
     }
 
     /// Registers a new connection. Returns `None` if a limit is reached, in which case the caller must close it.

@@ -38,7 +38,7 @@ use storage::DirLock;
 use tls::verify::explain_to_client;
 use tuning::Plan;
 
-use crate::executor::{ExecutorContext, connections};
+use crate::executor::{ExecutorContext, client_ports};
 pub use executors::run_executors;
 
 /// How a server run ended, if it did not fail.
@@ -149,16 +149,15 @@ pub fn run_with(
 /// # Errors
 /// If a port cannot be bound, as while ZooKeeper runs with the same configuration.
 pub async fn check_client_ports(config: &Config) -> Result<(), RunError> {
-    connections::listen(config, &Pool::new()).await.map(drop)
+    client_ports::listen(&config.local, &Pool::new()).await.map(drop)
 }
 
 /// Loads the certificates of the client port. Without a plaintext port, this process's own clients use them too.
 fn start_client_tls(config: &Config) -> Result<Option<Certificates>, RunError> {
-    let tls = config.local.tls.as_ref();
+    let tls = config.local.tls.as_ref().or(config.local.unused_tls.as_ref());
     let certificates = tls.map(|tls| load_certificates(&tls.stores, "clients")).transpose()?;
-    if config.local.client_port == 0
-        && let Some(certificates) = certificates.clone()
-    {
+    if let Some(certificates) = certificates.clone() {
+        transport::set_suspended(config.local.client_port != 0);
         transport::enable(move || certificates.client(), explain_to_client);
     }
     Ok(certificates)
@@ -217,7 +216,7 @@ fn admin_state(
     } = context.clone();
     let secure = match &config.local.admin.tls {
         Some(rules) => {
-            let client_port = certificates;
+            let client_port = certificates.filter(|_| config.local.tls.is_some());
             let certificates = load_certificates(&rules.stores, "operators")?;
             Some(AdminTls {
                 rules: rules.clone(),

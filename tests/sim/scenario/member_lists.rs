@@ -3,9 +3,10 @@
 //! The list in zoo.cfg may be stale. If members took it as the committed list, a minority could elect a second leader,
 //! and a majority could fail to elect any.
 
+use support::client::Connection;
 use support::wire::{Writer, code, opcode};
 
-use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::ensemble::{INIT_LIMIT, Session, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, NO_WATCH};
 use super::standalone_runs::run_standalone;
 use super::{SEEDS, Seed, for_seeds};
@@ -536,5 +537,25 @@ fn a_secure_client_port_survives_other_changes_and_restarts() {
             ensemble.restart(&[0, 1, 2]);
             assert_eq!(secure_ports(&ensemble), expected, "after a restart");
         }
+    });
+}
+
+#[test]
+fn a_member_serves_its_new_client_port_and_keeps_its_connections() {
+    const MOVED_PORT: u16 = 2999;
+
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::with(&DYNAMIC));
+        let mut operator = ensemble.session(0);
+        let first = line(0, "participant");
+        let (peer_ports, _) = first.split_once(';').expect("the line has a client port");
+        let request = add_members(&[format!("{peer_ports};{MOVED_PORT}")]);
+        operator.call(opcode::RECONFIG, &request).expect("all members run");
+        ensemble.run_for(SECOND);
+
+        operator.sync();
+        let connection = Connection::new(ensemble.stream(0, MOVED_PORT));
+        let moved = Session::handshake_on(connection, &operator.resume_handshake());
+        assert_eq!(moved.expect("it serves").id(), operator.id());
     });
 }

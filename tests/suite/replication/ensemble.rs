@@ -20,12 +20,7 @@ use crate::number;
 
 /// Makes the member list of each stopped member include the client ports.
 pub(crate) fn list_client_ports(ensemble: &mut Ensemble) {
-    let lines: Vec<String> = (0..ensemble.size()).map(|index| ensemble.line(index)).collect();
-    for index in 0..ensemble.size() {
-        for (key, value) in lines.iter().filter_map(|line| line.split_once('=')) {
-            ensemble.change_settings(index, |settings| settings.line(key, value));
-        }
-    }
+    ensemble.list_client_ports();
 }
 
 /// Returns the path of the Ringkeeper binary: this build, unless `RINGKEEPER_SERVER` names another one.

@@ -42,7 +42,7 @@ async fn query_all(admin: &AdminState) -> Result<Responses, Failure> {
     let members = peers::members(&admin.config, &report);
     let mut responses: Responses = members.into_keys().map(|sid| (sid.to_u64(), None)).collect();
 
-    let addresses = peers::addresses(&admin.config, &report);
+    let addresses = peers::addresses(&crate::current_config(admin), &report);
     for (sid, mut response) in peers::srvr_of_each(addresses).await {
         if let Ok(stats) = &mut response {
             // Do not count our own connection.

@@ -158,7 +158,7 @@ async fn apply(admin: &AdminState, change: Change) -> Result<(), ChangeError> {
         ChangeKind::Create { aversion, .. } => parents_acl(admin, &change, aversion).await?,
         ChangeKind::Set { .. } | ChangeKind::Delete { .. } => Vec::new(),
     };
-    let address = own_address(&admin.config.local);
+    let address = own_address(&crate::current_config(admin).local);
     CHANGE_POOL.run(move || run(address, &change, &acl)).await?
 }
 

@@ -233,7 +233,7 @@ pub(crate) async fn poll_server(admin: Arc<AdminState>) {
         }
 
         // All members are read at the same time, so that their figures and zxids can be compared.
-        let others = tokio::spawn(members::poll(history.members_to_poll(&admin.config)));
+        let others = tokio::spawn(members::poll(history.members_to_poll(&crate::current_config(&admin))));
         let report = query_status(&admin, FourLetterCommand::Page).await;
         let now = Now::read();
         let readings = others.await.unwrap_or_default();

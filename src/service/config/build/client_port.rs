@@ -91,6 +91,16 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
         return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     }
 
+    listen_addresses(host).unwrap_or_else(|| {
+        let text = format!("found {host:?}; allowed: an address or name of this host");
+        settings.problem_at(origin, key, text);
+        Vec::new()
+    })
+}
+
+/// Returns all addresses of `host`, IPv4 first, or `None` if it is unknown. A wildcard address gives an empty list, which
+/// means all interfaces. This function blocks.
+pub fn listen_addresses(host: &str) -> Option<Vec<IpAddr>> {
     let bare = bare_host(host);
     let found: BTreeSet<IpAddr> = if let Ok(address) = bare.parse() {
         BTreeSet::from([address])
@@ -101,14 +111,13 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
     };
 
     if found.is_empty() {
-        let text = format!("found {host:?}; allowed: an address or name of this host");
-        settings.problem_at(origin, key, text);
+        return None;
     }
     // In ZooKeeper, 0.0.0.0 means all addresses, including IPv6.
     if found.iter().any(IpAddr::is_unspecified) {
-        Vec::new()
+        Some(Vec::new())
     } else {
-        found.into_iter().collect()
+        Some(found.into_iter().collect())
     }
 }
 

@@ -46,7 +46,23 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     let host = settings.text_if_set("secureClientPortAddress");
     let origin = settings.origin("secureClientPortAddress");
     let addresses = client_port::resolve(settings, &origin, "secureClientPortAddress", host.as_deref());
+    let tls = without_secure_port(settings, enabled_by)?;
+    Some(ClientTls {
+        port: has_secure_port.then_some((addresses, port)),
+        ..tls
+    })
+}
 
+/// Returns the TLS settings that a secure client port would have, if they are usable. Reports nothing.
+pub(super) fn unused_for_clients(settings: &mut Settings) -> Option<ClientTls> {
+    let warning_count = settings.warnings.len();
+    let (tls, problems) = settings.catch_problems(|settings| without_secure_port(settings, "secureClientPort"));
+    settings.warnings.truncate(warning_count);
+    tls.filter(|_| problems.is_empty())
+}
+
+/// Builds the TLS settings for clients, except for the secure port.
+fn without_secure_port(settings: &mut Settings, enabled_by: &str) -> Option<ClientTls> {
     if &*settings.text("ssl.authProvider") != "x509" {
         settings.problem(
             "ssl.authProvider",
@@ -61,8 +77,8 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     }
 
     Some(ClientTls {
-        port: has_secure_port.then_some((addresses, port)),
-        is_plain_port_shared,
+        port: None,
+        is_plain_port_shared: settings.bool("client.portUnification"),
         handshakes_max: settings.int_over_zero("netty.server.outstandingHandshake.limit"),
         drops_early: settings.bool("netty.server.earlyDropSecureConnectionHandshakes"),
         checks_addresses: settings.bool("ssl.clientHostnameVerification") && settings.bool("ssl.hostnameVerification"),

@@ -12,20 +12,18 @@ mod waiting;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::future::poll_fn;
+use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
-use config::{Config, LocalSettings};
 use ids::Millis;
 use net::buffer::{Pool, ReceiveBuffer};
-use net::conn::{Connection, ConnectionOptions};
-use net::listener::{ListenAddress, ListenOptions, Listener, retry_while_in_use};
-use process::error::RunError;
+use net::conn::Connection;
+use net::listener::Listener;
+use process::reload::Reloads;
 use proto::proxy_protocol::Header;
 use runtime::clock::Now;
 use runtime::notify::Notify;
@@ -52,9 +50,6 @@ const ACCEPT_SLICE: u64 = 64;
 /// Connections that have not finished their handshake, oldest first.
 type Handshaking = RefCell<VecDeque<(Millis, ConnId)>>;
 
-/// A listening socket for clients, and its TLS mode (`None` for plaintext only).
-pub type ClientListener = (Listener, Option<PortTlsMode>);
-
 /// The state that a frontend's connection tasks share.
 pub struct Connections {
     roles: Rc<Roles>,
@@ -69,6 +64,7 @@ pub struct Connections {
     is_checking: Cell<bool>,
     /// `None` without TLS.
     tls_acceptor: Option<ClientTlsAcceptor>,
+    reloads: Reloads,
 }
 
 /// A connection whose client is known, but that the frontend has not registered yet.
@@ -89,6 +85,7 @@ impl Connections {
         frontend_index: u16,
         pool: Rc<Pool>,
         acceptor: Option<ClientTlsAcceptor>,
+        reloads: Reloads,
     ) -> Connections {
         let readers = Rc::new(Readers::new(Rc::clone(&roles)));
         runtime::spawn(Rc::clone(&readers).run()).detach();
@@ -103,38 +100,22 @@ impl Connections {
             waiting: RefCell::new(WaitingConnections::new()),
             is_checking: Cell::new(false),
             tls_acceptor: acceptor,
+            reloads,
         }
     }
 
-    /// Accepts connections until a listening socket fails. Runs on frontend 0; `others` are the frontends from 1 on.
+    /// Accepts connections on one socket, and assigns each to the frontend that has the fewest. Runs on frontend 0;
+    /// `others` are the frontends from 1 on.
     ///
     /// # Errors
-    /// If a listening socket fails.
-    pub async fn accept(
-        self: Rc<Self>,
-        listeners: Vec<ClientListener>,
-        others: Vec<Outlet<IncomingConnection>>,
-    ) -> io::Result<()> {
-        assert_eq!(self.frontend_index, 0, "the first frontend accepts");
-        // Poll all sockets in one task, so that cancelling it stops them all.
-        let mut accepting: Vec<_> = listeners
-            .iter()
-            .map(|listener| Box::pin(self.accept_from(listener, &others)))
-            .collect();
-        poll_fn(|context| {
-            let mut polled = accepting.iter_mut().map(|accepting| accepting.as_mut().poll(context));
-            polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
-        })
-        .await
-    }
-
-    /// Accepts connections on one socket, and assigns each to the frontend that has the fewest.
-    async fn accept_from(
+    /// If the socket fails.
+    pub(super) async fn accept_from(
         self: &Rc<Self>,
-        listener: &ClientListener,
+        listener: &Listener,
+        tls_mode: Option<PortTlsMode>,
         others: &[Outlet<IncomingConnection>],
-    ) -> io::Result<()> {
-        let (listener, tls_mode) = listener;
+    ) -> io::Result<Infallible> {
+        assert_eq!(self.frontend_index, 0, "the first frontend accepts");
         let mut accepted_count = 0_u64;
         loop {
             accepted_count += 1;
@@ -144,7 +125,7 @@ impl Connections {
 
             let accepted = IncomingConnection {
                 accepted: listener.accept_any().await?,
-                tls_mode: *tls_mode,
+                tls_mode,
             };
             let frontend = self.shared.connections.assign();
             if frontend == self.frontend_index {
@@ -271,8 +252,26 @@ impl Connections {
         self.waiting.borrow().has_room(unused)
     }
 
+    /// Returns whether a reconfiguration has closed the port of a connection since it was accepted.
+    fn has_lost_port(&self, new: &NewConnection) -> bool {
+        let Some(config) = self.reloads.latest_if_ports_moved() else {
+            return false;
+        };
+        let Ok(address) = new.connection.local_addr() else {
+            return true;
+        };
+        match new.tls_mode {
+            Some(PortTlsMode::Required) => !config.local.accepts_tls_at(address.ip()),
+            Some(PortTlsMode::Optional) | None => !config.local.accepts_plaintext_at(address.ip()),
+        }
+    }
+
     /// Admits a connection within the limits, and starts to read it.
     fn register(self: &Rc<Self>, new: NewConnection) {
+        if self.has_lost_port(&new) {
+            new.connection.close();
+            return self.shared.connections.unassign(self.frontend_index);
+        }
         let NewConnection {
             connection,
             tls_mode,
@@ -369,80 +368,4 @@ impl Connections {
         });
         added.unwrap_or(Err(TlsRejection::Gone))
     }
-}
-
-/// Returns the listen backlog to request. The kernel may cap it.
-pub fn accept_queue(local: &LocalSettings) -> u32 {
-    local
-        .listen_backlog
-        .unwrap_or(ListenOptions::default().backlog.unsigned_abs())
-}
-
-/// Binds the client ports. Waits briefly for a port that is in use.
-///
-/// # Errors
-/// If a port cannot be bound.
-pub async fn listen(config: &Config, pool: &Rc<Pool>) -> Result<Vec<ClientListener>, RunError> {
-    let local = &config.local;
-    let mut listeners = Vec::new();
-    let mut add = |bound: Vec<Listener>, tls_mode: Option<PortTlsMode>| {
-        for listener in bound {
-            listeners.push((listener, tls_mode));
-        }
-    };
-
-    let secure_port = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
-    if local.client_port != 0 || secure_port.is_none() {
-        let allows_tls = local.tls.as_ref().is_some_and(|tls| tls.is_plain_port_shared);
-        let bound = listen_at(local, &local.client_addresses, local.client_port, pool).await?;
-        add(bound, allows_tls.then_some(PortTlsMode::Optional));
-    }
-
-    if let Some((addresses, port)) = secure_port {
-        let bound = listen_at(local, addresses, *port, pool).await?;
-        add(bound, Some(PortTlsMode::Required));
-    }
-
-    if let Some((addresses, port)) = local.proxy_protocol_port() {
-        let bound = listen_at(local, addresses, port, pool).await?;
-        add(bound, proxy_port::tls_mode(local));
-    }
-    Ok(listeners)
-}
-
-/// Binds `port` on each of `addresses`, or on every address of the host if there are none.
-async fn listen_at(
-    local: &LocalSettings,
-    addresses: &[IpAddr],
-    port: u16,
-    pool: &Rc<Pool>,
-) -> Result<Vec<Listener>, RunError> {
-    let endpoints: Vec<SocketAddr> = addresses
-        .iter()
-        .map(|address| SocketAddr::new(*address, port))
-        .collect();
-    let options = ListenOptions {
-        backlog: i32::try_from(accept_queue(local)).unwrap_or(i32::MAX),
-        connection: ConnectionOptions {
-            keepalive: local.client_tcp_keep_alive,
-            retransmits_early: false,
-        },
-    };
-    let bind = || match endpoints.as_slice() {
-        [] => Listener::bind(ListenAddress::Any { port }, &options, pool).map(|listener| vec![listener]),
-        endpoints => Listener::bind_each(endpoints, &options, pool),
-    };
-    retry_while_in_use(bind).await.map_err(|source| RunError::Listen {
-        address: describe_addresses(addresses),
-        port,
-        source,
-    })
-}
-
-fn describe_addresses(addresses: &[IpAddr]) -> String {
-    if addresses.is_empty() {
-        return "every address".to_owned();
-    }
-    let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-    addresses.join(", ")
 }

@@ -4,6 +4,7 @@ pub(super) mod reports;
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use config::Config;
 use futures_channel::oneshot;
@@ -28,7 +29,10 @@ use crate::frontend::context::Context;
 use crate::frontend::inspect::browse::Browsing;
 use crate::frontend::inspect::status_query::{Requester, STATUS_QUERY_TIMEOUT};
 use crate::frontend::inspect::visibility;
-use crate::mailbox::messages::ToReplica;
+use crate::mailbox::messages::{ConnId, ToReplica};
+
+/// How long a connection whose port has closed may wait for its last replies, such as that of the reconfig itself.
+const CLOSED_PORT_GRACE: Duration = Duration::from_millis(500);
 
 /// Builds the replies that have waited, slice by slice. The end of each turn wakes this task again if more are due.
 pub(crate) async fn step_long_replies(roles: Rc<Roles>) {
@@ -124,12 +128,23 @@ async fn follow_paths(roles: Rc<Roles>, query: ReachQuery, reply: oneshot::Sende
     drop(reply.send(reaches));
 }
 
-/// Applies reloaded settings.
+/// Applies reloaded settings, and ends the connections whose port has closed.
 pub(crate) async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
     let mut seen_version = 0;
     loop {
         let config = reloads.next(&mut seen_version).await;
         roles.frontend().reload(Config::clone(&config));
+        if reloads.latest_if_ports_moved().is_some() {
+            let stopped = roles.frontend().stop_connections_without_port();
+            runtime::spawn(close_after_grace(Rc::clone(&roles), stopped)).detach();
+        }
+    }
+}
+
+async fn close_after_grace(roles: Rc<Roles>, stopped: Vec<ConnId>) {
+    sleep(CLOSED_PORT_GRACE).await;
+    for id in stopped {
+        roles.frontend().close(id);
     }
 }
 

@@ -32,6 +32,7 @@ use zab::config::EnsembleConfig;
 
 use super::ExecutorContext;
 use super::limits::LimitTracker;
+use super::listed_ports::ListedPorts;
 use super::space_keeper::SpaceKeeper;
 use super::turn::Roles;
 use crate::log::scrub::retention::{has_foreign_snapshots, is_purge_safe, set_aside_damaged};
@@ -121,7 +122,7 @@ impl<H: Host> Housekeeping<H> {
         }
         runtime::spawn(Rc::clone(&housekeeping).expire_sessions()).detach();
         runtime::spawn(Rc::clone(&housekeeping).reap_expired_nodes()).detach();
-        runtime::spawn(Rc::clone(&housekeeping).save_config_changes()).detach();
+        runtime::spawn(Rc::clone(&housekeeping).apply_member_lists(context.reloads.clone())).detach();
         runtime::spawn(Rc::clone(&housekeeping).serve_snapshot_requests(context.backups.snapshots.clone())).detach();
         runtime::spawn(Rc::clone(&housekeeping).serve_scrubber()).detach();
         runtime::spawn(Rc::clone(&housekeeping).receive_reloads(context.reloads.clone())).detach();
@@ -142,15 +143,13 @@ impl<H: Host> Housekeeping<H> {
         }
     }
 
-    /// Saves each new member list to the configuration files, for the next start. If saving fails, or the member
-    /// restarts before it has saved, the next start uses the list that is stored with the data.
+    /// Gives this member the client ports of each new member list, and saves the list to the configuration files, for
+    /// the next start. If saving fails, or the member restarts before it has saved, the next start uses the list that
+    /// is stored with the data.
     ///
     /// A server that has not been added to the ensemble yet saves nothing, because it could not start with a list that
     /// does not include it.
-    async fn save_config_changes(self: Rc<Self>) {
-        let Some(file) = self.config().local.file.clone() else {
-            return;
-        };
+    async fn apply_member_lists(self: Rc<Self>, reloads: Reloads) {
         let changed = match self.roles.replica().member() {
             Some(member) => Rc::clone(&member.config_changed),
             None => return,
@@ -159,6 +158,7 @@ impl<H: Host> Housekeeping<H> {
             return;
         };
 
+        let mut ports = ListedPorts::new(&membership, reloads.clone());
         let mut has_joined = membership.version != 0;
         loop {
             changed.wait().await;
@@ -167,12 +167,14 @@ impl<H: Host> Housekeeping<H> {
             };
 
             let list = EnsembleConfig::parse(&text).expect("it was written from a configuration");
+            ports.follow(&list, &self.config()).await;
             has_joined |= list.member(membership.my_id).is_some();
-            if !has_joined {
+            let config = reloads.latest().unwrap_or_else(|| self.config());
+            let Some(file) = config.local.file.as_ref().filter(|_| has_joined) else {
                 continue;
-            }
+            };
 
-            match member_list::save::<H>(&self.config(), &membership, &file, list).await {
+            match member_list::save::<H>(&config, &membership, file, list).await {
                 Ok(list) => tracing::info!(list = %list.display(), "saved the new member list"),
                 Err(error) => {
                     tracing::error!(

@@ -20,7 +20,8 @@ use runtime::notify::Notify;
 use runtime::sleep;
 use tree::tree::Tree;
 
-use super::connections::{Connections, listen};
+use super::client_ports::{self, Acceptor};
+use super::connections::Connections;
 use super::housekeeping::Housekeeping;
 use super::shutdown::DRAIN_PAUSE;
 use super::turn::Roles;
@@ -200,13 +201,13 @@ impl<H: Host> ExecutorState<H> {
         let pool = Pool::new();
         let is_listener = sockets.take_over.is_none();
         let listeners = if is_listener {
-            Some(listen(&self.context.config, &pool).await?)
+            Some(client_ports::listen(&self.context.config.local, &pool).await?)
         } else {
             None
         };
         self.spawn_frontend_tasks(roles, sockets.number);
 
-        let connections = self.start_connections(roles, sockets.number, pool);
+        let connections = self.start_connections(roles, sockets.number, Rc::clone(&pool));
         if let Some(inlet) = sockets.take_over {
             runtime::spawn(Rc::clone(&connections).take_over(inlet)).detach();
         }
@@ -220,7 +221,13 @@ impl<H: Host> ExecutorState<H> {
         runtime::spawn(frontend_tasks::serve_reach_queries(Rc::clone(roles))).detach();
 
         roles.frontend().open();
-        self.accepting = Some(runtime::spawn(connections.accept(listeners, sockets.hand_over)));
+        let acceptor = Acceptor {
+            connections,
+            others: sockets.hand_over,
+            options: client_ports::listen_options(&self.context.config.local),
+            pool,
+        };
+        self.accepting = Some(runtime::spawn(acceptor.run(listeners, self.context.reloads.clone())));
         if let Some(greeting) = self.context.greeting.take() {
             // Print on a separate thread, because a blocked standard output must not stall the executor.
             drop(ThreadPool::serial("greeting").spawn(move || outln!("{greeting}")));
@@ -231,12 +238,25 @@ impl<H: Host> ExecutorState<H> {
     /// Creates the connection state of frontend `number`, and spawns the task that expires slow handshakes.
     fn start_connections(&self, roles: &Rc<Roles>, number: u16, pool: Rc<Pool>) -> Rc<Connections> {
         let context = &self.context;
-        let acceptor = match (&context.config.local.tls, &context.certificates) {
-            (Some(tls), Some(certificates)) => Some(ClientTlsAcceptor::new(tls.clone(), certificates.clone())),
+        let local = &context.config.local;
+        let acceptor = match (local.tls.as_ref().or(local.unused_tls.as_ref()), &context.certificates) {
+            (Some(tls), Some(certificates)) => Some(ClientTlsAcceptor::new(
+                tls.clone(),
+                certificates.clone(),
+                local.proxy_protocol.port,
+            )),
             _ => None,
         };
         let shared = Arc::clone(&context.shared);
-        let connections = Rc::new(Connections::new(Rc::clone(roles), shared, number, pool, acceptor));
+        let reloads = context.reloads.clone();
+        let connections = Rc::new(Connections::new(
+            Rc::clone(roles),
+            shared,
+            number,
+            pool,
+            acceptor,
+            reloads,
+        ));
 
         let timeout_ms = i64::from(context.config.local.sessionless_timeout_ms);
         runtime::spawn(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();

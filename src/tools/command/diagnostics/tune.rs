@@ -14,7 +14,7 @@ use config::Config;
 use output::cause::with_cause;
 use output::errln;
 use output::stdout::print;
-use server::executor::connections::accept_queue;
+use server::executor::client_ports::accept_queue;
 use tuning::host::{self, Finding};
 use tuning::profile::{self, ProfileFile, Service};
 use tuning::setup::Setup;

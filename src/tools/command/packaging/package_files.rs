@@ -7,7 +7,7 @@ use std::{fs, io};
 use clap::{Args, Command};
 use clap_complete::Shell;
 use output::errln;
-use server::executor::connections::accept_queue;
+use server::executor::client_ports::accept_queue;
 use tuning::profile;
 
 use super::completions;

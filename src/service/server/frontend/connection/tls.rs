@@ -32,15 +32,17 @@ pub struct ClientTlsAcceptor {
     tls: ClientTls,
     certificates: Certificates,
     handshakes: Handshakes,
+    proxy_protocol_port: Option<u16>,
 }
 
 impl ClientTlsAcceptor {
     /// Creates an acceptor from the configuration.
-    pub fn new(tls: ClientTls, certificates: Certificates) -> ClientTlsAcceptor {
+    pub fn new(tls: ClientTls, certificates: Certificates, proxy_protocol_port: Option<u16>) -> ClientTlsAcceptor {
         ClientTlsAcceptor {
             tls,
             certificates,
             handshakes: Handshakes::default(),
+            proxy_protocol_port,
         }
     }
 
@@ -86,7 +88,7 @@ impl ClientTlsAcceptor {
     /// Returns the rejection of a plaintext client, which names the setting of the port that requires TLS.
     fn plaintext_rejection(&self, link: &Connection) -> TlsRejection {
         let port = link.local_addr().ok().map(|local| local.port());
-        let is_secure_port = self.tls.port.as_ref().map(|(_, port)| *port) == port;
+        let is_secure_port = port.is_none() || port != self.proxy_protocol_port;
         let key = if is_secure_port {
             "secureClientPort"
         } else {

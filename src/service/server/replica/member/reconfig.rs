@@ -11,8 +11,7 @@
 //! Invariant: requests are rejected with the same errors, and in the same order, as in ZooKeeper's
 //! `PrepRequestProcessor`.
 //!
-//! A change to this member's quorum or election address takes effect at once, and one to its client address at its next
-//! start.
+//! A change to this member's addresses takes effect at once. `executor/listed_ports.rs` moves its client ports.
 
 use std::sync::Arc;
 
