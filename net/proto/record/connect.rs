@@ -106,8 +106,8 @@ impl<'a> Record<'a> for ConnectResponse<'a> {
     }
 }
 
-/// Reads the readOnly byte, if the frame has one.
-fn trailing_bool(reader: &mut Reader<'_>) -> Result<Option<bool>, DecodeError> {
+/// Reads an optional last byte, such as readOnly, if the frame has one.
+pub(super) fn trailing_bool(reader: &mut Reader<'_>) -> Result<Option<bool>, DecodeError> {
     if reader.rest().is_empty() {
         Ok(None)
     } else {

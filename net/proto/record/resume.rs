@@ -3,8 +3,10 @@
 //! The proxy appends a [`ProxyHello`] to its ConnectRequest. ZooKeeper ignores it, and a Ringkeeper member appends a
 //! [`ProxyWelcome`] to its ConnectResponse. Only after that exchange does the member accept a [`ResumeRequest`].
 
+use crate::error::DecodeError;
 use crate::jute::{Reader, Record, Writer, decode, encode, records};
 
+use super::connect::trailing_bool;
 use super::{ConnectRequest, ConnectResponse, SetWatches2};
 
 /// The opcode of a [`ResumeRequest`], far from ZooKeeper's and ClickHouse Keeper's numbers.
@@ -50,22 +52,48 @@ records! {
         /// The member's `maxClientCnxns`. 0 means no limit.
         connections_per_address: i32,
     }
+}
 
-    /// Restores the watches of a session that has moved, and asks for what it missed.
-    ///
-    /// Many watches take several requests, each with its own reply. After the last request, the member sends the missed
-    /// notifications and the replies to the listed writes in zxid order, and then the reply to that request. An error
-    /// in the reply means that the member could not send all of them.
-    ResumeRequest<'a> {
-        /// Watches to restore. Changes after their `relative_zxid` fire them.
-        watches: SetWatches2<'a>,
-        /// The member searches for the results of the writes in `write_xids` only after this zxid. The proxy guarantees
-        /// that none of those writes was applied at or before it.
-        results_after: i64,
-        /// The xids of the session's unanswered writes. Those that were not applied get no reply.
-        write_xids: Vec<i32>,
-        /// No further watches follow.
-        is_last: bool,
+/// Restores the watches of a session that has moved, and asks for what it missed.
+///
+/// Many watches take several requests, each with its own reply. After the last request, the member sends the missed
+/// notifications and the replies to the listed writes in zxid order, and then the reply to that request. An error in
+/// the reply means that the member could not send all of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResumeRequest<'a> {
+    /// Watches to restore. Changes after their `relative_zxid` fire them.
+    pub watches: SetWatches2<'a>,
+    /// The member searches for the results of the writes in `write_xids` only after this zxid. The proxy guarantees
+    /// that none of those writes was applied at or before it.
+    pub results_after: i64,
+    /// The xids of the session's unanswered writes. Those that were not applied get no reply.
+    pub write_xids: Vec<i32>,
+    /// No further watches follow.
+    pub is_last: bool,
+    /// Asks the member to append to the reply to a multi the stat of each create whose result has none. Older proxies
+    /// do not send this field, and older members ignore it.
+    pub wants_stats: bool,
+}
+
+impl<'a> Record<'a> for ResumeRequest<'a> {
+    const LEN_MIN: usize = SetWatches2::LEN_MIN + i64::LEN_MIN + Vec::<i32>::LEN_MIN + bool::LEN_MIN;
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        Ok(ResumeRequest {
+            watches: Record::decode(reader)?,
+            results_after: reader.i64()?,
+            write_xids: Record::decode(reader)?,
+            is_last: reader.bool()?,
+            wants_stats: trailing_bool(reader)?.unwrap_or(false),
+        })
+    }
+
+    fn encode(&self, writer: &mut Writer<'_>) {
+        self.watches.encode(writer);
+        writer.i64(self.results_after);
+        self.write_xids.encode(writer);
+        writer.bool(self.is_last);
+        writer.bool(self.wants_stats);
     }
 }
 

@@ -13,6 +13,7 @@ mod fuzz;
 mod health;
 mod pool;
 mod portable;
+mod replayed;
 mod requests;
 mod session;
 mod stats;

@@ -121,3 +121,9 @@ fn taking_a_session_back_is_found() {
     let checks = ["seamless", "kept connections", "session order", "late write"];
     assert_is_found(ProxyBug::TakesSessionBack, Profile::Calm, known_seed, &checks);
 }
+
+#[test]
+fn a_replayed_create2_without_its_stat_is_found() {
+    let known_seed = 1;
+    assert_is_found(ProxyBug::LosesStats, Profile::Rolling, known_seed, &["results"]);
+}

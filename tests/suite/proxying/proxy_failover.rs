@@ -1,11 +1,12 @@
 //! Clients behind `ringkeeper proxy` stay connected while members fail, and their sessions end only when they should.
 //!
 //! The real client libraries run the programs of `kept_clients`, which check their own histories. The submodules cover
-//! ZooKeeper members, members of another ensemble, and thousands of sessions.
+//! ZooKeeper members, members of another ensemble, replayed replies, and thousands of sessions.
 
 mod cluster;
 mod foreign;
 mod java;
+mod replies;
 mod spreading;
 
 use std::time::Duration;

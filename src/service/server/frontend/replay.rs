@@ -7,8 +7,8 @@
 //! reaches the last applied transaction, the pause ends and the request is answered.
 //!
 //! Invariant: the client receives exactly the frames that it would have received without the move, or an error that
-//! ends the connection. No other request is answered during a resume, because the zxid in its reply would imply that
-//! the client has received every event up to that zxid.
+//! ends the connection. The proxy completes the replies that depend on their request. No other request is answered
+//! during a resume, because the zxid in its reply would imply that the client has received every event up to that zxid.
 
 pub(crate) mod progress;
 pub(crate) mod ring;
@@ -183,7 +183,7 @@ fn send_missed_reply(client: &mut Responder<'_>, replay: &mut Replay, outcome: O
     };
     let was_listed = replay.take_write(reply.header);
     if was_listed {
-        send_reply(client, &reply);
+        send_reply(client, replay, &reply);
     }
 }
 
@@ -207,11 +207,14 @@ fn send_events(client: &mut Responder<'_>, change: &NodeChange<'_>, zxid: Zxid) 
 }
 
 /// Sends the reply to a write that arrived on the session's previous connection, and so is not in this one's pipeline.
-fn send_reply(client: &mut Responder<'_>, reply: &Reply<'_>) {
+fn send_reply(client: &mut Responder<'_>, replay: &Replay, reply: &Reply<'_>) {
     let mut outbox = client.conn.link().outbox();
     let mut frame = outbox.frame();
     reply.header.encode(&mut frame.writer());
     frame.writer().raw(reply.record);
+    if replay.wants_stats() {
+        frame.writer().raw(reply.stats);
+    }
     let len = frame.finish();
     drop(outbox);
 

@@ -34,6 +34,19 @@ pub(super) fn encode_result(result: &OpResult<'_>, writer: &mut Writer<'_>) {
     }
 }
 
+/// Appends the stats that [`encode_result`] leaves out of a multi's record. A proxy needs them to do what
+/// [`restore_create2`] does, because a member that replays a reply does not have its request.
+pub(super) fn encode_omitted_stats(result: &OpResult<'_>, writer: &mut Writer<'_>) {
+    let OpResult::Multi(results) = result else { return };
+    for result in results {
+        if let OpResult::Created { stat, .. } = result
+            && is_plain_create(result)
+        {
+            codec::reply::stat(stat).encode(writer);
+        }
+    }
+}
+
 /// Returns the record or the error code that answers one of ClickHouse Keeper's writes.
 pub(super) fn keeper_reply(op: KeeperOp, body: &[u8], result: &OpResult<'_>) -> Result<Vec<u8>, i32> {
     let mut record = Vec::new();

@@ -291,19 +291,10 @@ impl Reply<'_> {
 
     /// Compares the results with the `predicted` ones, and describes the first that differs.
     fn compare(self, predicted: &[OpResult]) -> Result<(), String> {
-        let may_lack_stat = self.route.server.is_none() && matches!(*self.pending.request, Request::Multi(_));
-        let is_match = |found: &OpResult, predicted: &OpResult| match (found, predicted) {
-            // When a proxy rebuilds a lost reply to a multi, the proxy does not know which creates asked for a stat. A
-            // create without a stat is therefore compared only by its path.
-            (Ok(found), Ok(predicted)) if may_lack_stat && found.path.is_some() && found.stat.is_none() => {
-                found.path == predicted.path
-            }
-            _ => is_equivalent(found, predicted),
-        };
         let pairs = self.results.iter().zip(predicted);
         // The first difference is at this index. If there is none, both lists end here.
         let matching = pairs
-            .take_while(|(found, predicted)| is_match(found, predicted))
+            .take_while(|(found, predicted)| is_equivalent(found, predicted))
             .count();
         let found = self.results.get(matching);
         let predicted = predicted.get(matching);

@@ -4,7 +4,7 @@
 use proto::jute::{Record, decode, encode};
 use proto::opcode::OpCode;
 use proto::record::{
-    DeleteRequest, ExistsRequest, ProxyHello, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, xid,
+    DeleteRequest, ExistsRequest, MultiResponse, ProxyHello, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, xid,
 };
 
 use crate::ensemble::client::requests::{BRANCH, NESTED};
@@ -32,6 +32,8 @@ pub enum ProxyBug {
     BackdatesAuth,
     /// A session moves although its member closed the connection deliberately.
     TakesSessionBack,
+    /// A move loses the stat of a create2 in a multi.
+    LosesStats,
     /// A move does not take the connection's extensions along.
     ForgetsFlags,
     /// A recursive delete of all nested znodes removes only one branch.
@@ -42,7 +44,7 @@ impl ProxyBug {
     /// The bugs that need clients with Keeper's extensions.
     pub const KEEPER: [ProxyBug; 2] = [ProxyBug::ForgetsFlags, ProxyBug::RemovesPartly];
     /// The bugs that do not need Keeper's extensions.
-    pub const ALL: [ProxyBug; 8] = [
+    pub const ALL: [ProxyBug; 9] = [
         ProxyBug::RepeatsWrites,
         ProxyBug::SkipsSync,
         ProxyBug::RepeatsReads,
@@ -51,6 +53,7 @@ impl ProxyBug {
         ProxyBug::ForgetsAuth,
         ProxyBug::BackdatesAuth,
         ProxyBug::TakesSessionBack,
+        ProxyBug::LosesStats,
     ];
 }
 
@@ -62,6 +65,8 @@ pub struct Tamperer {
     notified: i64,
     /// The requests without a delivered reply, oldest first. Only [`ProxyBug::RepeatsReads`] records them.
     unanswered: Vec<Unanswered>,
+    /// The xids of the multis that were sent. Only [`ProxyBug::LosesStats`] records them.
+    multi_xids: Vec<i32>,
 }
 
 struct Unanswered {
@@ -111,6 +116,10 @@ impl Tamperer {
                 let has_reply = self.record_sent(header.xid);
                 Some(if has_reply { no_op(header.xid) } else { frame })
             }
+            ProxyBug::LosesStats if header.op == OpCode::Multi.to_wire() => {
+                self.multi_xids.push(header.xid);
+                Some(frame)
+            }
             ProxyBug::ForgetsAuth if header.xid == xid::AUTH && is_moving => None,
             ProxyBug::RemovesPartly if header.op == REMOVE_RECURSIVE => {
                 // The record has the layout of a delete. A `version` of -1 is the limit `u32::MAX`.
@@ -131,6 +140,9 @@ impl Tamperer {
         };
         if header.xid == PROBE_XID && self.bug == Some(ProxyBug::BackdatesAuth) {
             return Some(encode(&ReplyHeader { zxid: 0, ..header }));
+        }
+        if self.multi_xids.contains(&header.xid) {
+            return Some(with_zeroed_stats(frame));
         }
 
         if header.xid == xid::NOTIFICATION {
@@ -179,6 +191,15 @@ impl Tamperer {
         }
         request(xid::SET_WATCHES, RESUME_OP, &resume)
     }
+}
+
+/// Overwrites the stats that follow the record in the reply to a multi. Only a replayed reply has them.
+fn with_zeroed_stats(mut frame: Vec<u8>) -> Vec<u8> {
+    let record = &frame[ReplyHeader::LEN_MIN..];
+    let stats_len = split::<MultiResponse<'_>>(record).map_or(0, |(_, stats)| stats.len());
+    let stats_start = frame.len() - stats_len;
+    frame[stats_start..].fill(0);
+    frame
 }
 
 /// Returns a request that has a reply and no effect.

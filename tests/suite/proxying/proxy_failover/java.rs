@@ -19,7 +19,7 @@ use crate::command_line::commands::binary;
 use crate::under_test;
 
 /// The length of a value that stands out in a socket's queue, and still fits into its buffer.
-const LARGE_LEN: usize = 20_000;
+pub(super) const LARGE_LEN: usize = 20_000;
 /// The index of the member that the tests suspend. It is the Ringkeeper follower with the higher id. If it wins the
 /// election that follows, no other member can claim a session before it does.
 const FROZEN_MEMBER: usize = 1;
@@ -77,7 +77,7 @@ fn send_large_set(session: &mut Session, path: &str) -> i32 {
 }
 
 /// Waits until a large value has arrived on a connection to this address, whose process is suspended.
-fn wait_for_unread_value(address: SocketAddr) {
+pub(super) fn wait_for_unread_value(address: SocketAddr) {
     let local_port = format!(":{:04X}", address.port());
     let holds_value = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();

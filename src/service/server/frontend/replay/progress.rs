@@ -27,6 +27,7 @@ pub(crate) struct Replay {
     results_after: Option<Zxid>,
     /// The listed writes that have not been found.
     write_xids: HashSet<i32>,
+    wants_stats: bool,
     is_complete: bool,
 }
 
@@ -47,6 +48,7 @@ impl Replay {
             self.write_xids.extend(&request.write_xids);
             self.results_after = earliest(self.results_after, Some(to_zxid(request.results_after)));
         }
+        self.wants_stats = request.wants_stats;
         self.is_complete = request.is_last;
         Ok(())
     }
@@ -64,6 +66,11 @@ impl Replay {
     /// Returns whether the last request has arrived.
     pub(crate) fn is_complete(&self) -> bool {
         self.is_complete
+    }
+
+    /// Returns whether the proxy has asked for the stats that the reply to a multi leaves out.
+    pub(crate) fn wants_stats(&self) -> bool {
+        self.wants_stats
     }
 
     /// Returns whether any watch has been restored.

@@ -18,7 +18,7 @@ use tree::code::Code;
 use tree::effects::{ChangeKind, Effects, NodeChange};
 use tree::txn::Txn;
 
-use crate::frontend::reply::encode_result;
+use crate::frontend::reply::{encode_omitted_stats, encode_result};
 
 /// Keeps a new ring from starting before [`ResultRing::on_caught_up`].
 const INEXACT_TREE: bool = false;
@@ -59,6 +59,8 @@ pub(crate) struct Reply<'r> {
     pub header: ReplyHeader,
     /// The encoded record that follows the header.
     pub record: &'r [u8],
+    /// The encoded stats of a multi's creates, where `record` has none.
+    pub stats: &'r [u8],
 }
 
 impl ResultRing {
@@ -167,7 +169,8 @@ impl<'r> Outcome<'r> {
             err: entry.code,
         };
         let record = &self.chunk.records[entry.record.clone()];
-        Some(Reply { header, record })
+        let stats = &self.chunk.records[entry.record.end..entry.stats_end];
+        Some(Reply { header, record, stats })
     }
 }
 
@@ -200,6 +203,8 @@ struct Entry {
     cxid: Xid,
     code: i32,
     record: Range<usize>,
+    /// The end of the stats that follow the record.
+    stats_end: usize,
     changes: Range<usize>,
 }
 
@@ -220,6 +225,8 @@ impl Chunk {
         let record_start = self.records.len();
         let changes_start = self.changes.len();
         encode_result(result, &mut Writer::new(&mut self.records));
+        let record_end = self.records.len();
+        encode_omitted_stats(result, &mut Writer::new(&mut self.records));
         for change in effects.changes() {
             let path = self.paths.len()..self.paths.len() + change.path.len();
             self.paths.push_str(change.path);
@@ -240,7 +247,8 @@ impl Chunk {
             session: txn.session,
             cxid: txn.cxid,
             code: result.header_code(),
-            record: record_start..self.records.len(),
+            record: record_start..record_end,
+            stats_end: self.records.len(),
             changes: changes_start..self.changes.len(),
         });
     }

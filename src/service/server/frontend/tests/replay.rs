@@ -63,6 +63,7 @@ impl Harness {
             results_after: 0,
             write_xids: Vec::new(),
             is_last: true,
+            wants_stats: true,
         };
         self.receive(client, |writer| {
             header.encode(writer);

@@ -13,11 +13,11 @@ use std::rc::Rc;
 
 use ids::{Millis, Zxid};
 use probe::Probe;
-use proto::jute::{decode, encode};
-use proto::keeper::{Extensions, ProxyExtensions, translate_reply};
+use proto::jute::decode;
+use proto::keeper::ProxyExtensions;
 use proto::opcode::OpCode;
 use proto::record::{
-    ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, SetWatches, xid,
+    ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, ReplyHeader, ResumeRequest, SetWatches, xid,
 };
 
 use super::leaving::{Needs, needs_history};
@@ -25,8 +25,8 @@ use super::{Phase, Session};
 use crate::core::frames::{self, Credentials, NO_HISTORY, REPLY_HEADER_LEN, SYNC_XID};
 use crate::core::pool::Member;
 use crate::core::portable::{LastEvents, Portable};
-use crate::core::requests::{Request, Requests};
-use crate::core::{CloseReason, Context, MoveCause};
+use crate::core::requests::Requests;
+use crate::core::{CloseReason, Context, MoveCause, replayed};
 
 /// The bounds of the pause after every member was tried. Within them, the pause is about as long as the move has taken
 /// so far.
@@ -284,11 +284,13 @@ impl Session {
             Some(answered) if answered.was_oldest => answered,
             _ => return Progress::GiveUp(CloseReason::OutOfOrder),
         };
+        let Some(reply) = replayed::complete(&answered.request, self.extensions(), header, frame) else {
+            return Progress::GiveUp(CloseReason::NoHistory);
+        };
         Probe::ProxyRecoversWrite.reach();
         cx.pool.stats.recovered_writes += 1;
 
-        let translated = translate(&answered.request, self.extensions(), header, &frame[REPLY_HEADER_LEN..]);
-        self.deliver_reply(answered, header, translated.as_deref().unwrap_or(frame), cx);
+        self.deliver_reply(answered, header, &reply, cx);
         Progress::Waiting
     }
 }
@@ -401,6 +403,7 @@ fn request_replay(portable: &Portable, requests: &Requests, cx: &mut Context<'_>
             results_after,
             write_xids,
             is_last,
+            wants_stats: true,
         };
         let frame = frames::request(xid::SET_WATCHES, RESUME_OP, &request);
         cx.links.send_to_member(&[&frame]);
@@ -427,18 +430,6 @@ fn set_watches(portable: &Portable, cx: &mut Context<'_>) -> Step {
         cx.links.send_to_member(&[&frame]);
     }
     Step::Rewatching { replies_left }
-}
-
-/// Translates the replayed reply to one of ClickHouse Keeper's writes into the format that the client expects. The new
-/// member has seen only the transaction and not the request, so it replays the reply of an ordinary multi. Returns
-/// `None` if the reply needs no translation.
-fn translate(request: &Request, extensions: Extensions, header: ReplyHeader, record: &[u8]) -> Option<Vec<u8>> {
-    let request_header: RequestHeader = decode(&request.frame).ok()?;
-    let (_, keeper_op) = extensions.interpret(request_header.op);
-    match translate_reply(keeper_op?, request.body(), record)? {
-        Ok(record) => Some([encode(&header), record].concat()),
-        Err(err) => Some(encode(&ReplyHeader { err, ..header })),
-    }
 }
 
 fn replay_event(frame: &[u8], cx: &mut Context<'_>) {

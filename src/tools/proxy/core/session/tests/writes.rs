@@ -1,5 +1,9 @@
 //! What a move does with writes that are unanswered.
 
+use proto::record::{
+    Create2Response, CreateRequest, CreateResponse, MultiOp, MultiRequest, MultiResponse, MultiResult, Stat,
+};
+
 use super::*;
 
 /// The zxid of a session's first write.
@@ -30,6 +34,63 @@ fn an_applied_write_gets_its_reply_and_the_rest_are_sent_again() {
     let new_xid = header(&fixture.links.to_member[0]).xid;
     assert!(!xids.contains(&new_xid));
     assert_eq!(fixture.links.to_member, [write(new_xid, "/b"), unanswered[2].clone()]);
+}
+
+fn created(path: &str) -> MultiResult<'_> {
+    MultiResult::Create(CreateResponse { path: path.into() })
+}
+
+/// Moves a session during a multi, which creates `/a` with `create` and `/b` with `second_op`. The new member replays
+/// both as plain creates, and appends `stats`.
+fn replay_two_creates(second_op: fn(CreateRequest<'static>) -> MultiOp<'static>, stats: &[Stat]) -> Fixture {
+    let create = |path: &'static str| CreateRequest {
+        path: Some(path.into()),
+        data: None,
+        acl: None,
+        flags: 0,
+    };
+    let ops = vec![MultiOp::Create(create("/a")), second_op(create("/b"))];
+    let mut fixture = Fixture::new(RINGKEEPER);
+    let xid = fixture.send(&frames::request(1, OpCode::Multi.to_wire(), &MultiRequest { ops }));
+    fixture.kill_member();
+    let sent = fixture.attach();
+    assert!(resume_request(&sent[0]).wants_stats);
+
+    let mut frame = multi_reply(xid, vec![created("/a"), created("/b")]);
+    frame.extend(stats.iter().flat_map(encode));
+    fixture.receive(&frame);
+    fixture
+}
+
+fn multi_reply(xid: i32, results: Vec<MultiResult<'_>>) -> Vec<u8> {
+    [reply(xid, FIRST_WRITE_ZXID), encode(&MultiResponse { results })].concat()
+}
+
+/// Regression: an ensemble logs a create2 in a multi as a plain create, so its replayed result had no stat.
+#[test]
+fn only_a_create2_in_a_replayed_multi_gets_its_stat() {
+    let stats = [1, 2].map(|data_length| Stat {
+        data_length,
+        ..Stat::default()
+    });
+    let fixture = replay_two_creates(MultiOp::Create2, &stats);
+
+    let second = MultiResult::Create2(Create2Response {
+        path: "/b".into(),
+        stat: stats[1],
+    });
+    assert_eq!(fixture.links.to_client, [multi_reply(1, vec![created("/a"), second])]);
+}
+
+#[test]
+fn an_older_member_closes_the_connection_only_if_a_stat_is_needed() {
+    let fixture = replay_two_creates(MultiOp::Create2, &[]);
+    assert_eq!(fixture.session.close_reason(), Some(CloseReason::NoHistory));
+    assert!(fixture.links.to_client.is_empty());
+
+    let fixture = replay_two_creates(MultiOp::Create, &[]);
+    let expected = multi_reply(1, vec![created("/a"), created("/b")]);
+    assert_eq!(fixture.links.to_client, [expected]);
 }
 
 #[test]
