@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod backup_damage;
 mod backup_source;
+mod file_times;
 pub(crate) mod gaps;
 mod import;
 mod interrupted;
@@ -12,4 +13,5 @@ mod local_time;
 mod migration;
 mod ownership;
 mod restored_ensemble;
+mod share;
 mod since;

@@ -5,7 +5,7 @@
 //! files. [`read_consistently`] handles that by starting over.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufRead as _};
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,7 @@ use ids::Zxid;
 use jiff::Timestamp;
 
 use crate::damage::DamagedFile;
+use crate::log_reader::LogReader;
 use crate::manifest::{self, LogRecord, Manifest, ManifestError, SnapshotRecord, TimelineRecord};
 use crate::timeline::{buffered, logs, snapshots, verify_snapshot};
 
@@ -228,6 +229,19 @@ impl TimelineFiles {
         snapshots.chain(logs)
     }
 
+    /// Returns a time at which the server had reached the state of `snapshot`, in ms since 1970. Without a record, that
+    /// is the time of its last transaction, or of the next one in the log, or else the present. It is never too early.
+    pub(crate) fn taken_ms(&self, snapshot: &BackupFile<SnapshotRecord>) -> i64 {
+        if let Some(record) = snapshot.record {
+            return record.taken_ms;
+        }
+        let previous = Zxid::from_u64(snapshot.zxid.to_u64().saturating_sub(1));
+        match LogReader::after(self, previous).next_txn() {
+            Ok(Some(txn)) => txn.time,
+            Ok(None) | Err(_) => Timestamp::now().as_millisecond(),
+        }
+    }
+
     /// Returns the zxid of the newest snapshot, or zero if there is none.
     pub(crate) fn last_snapshot(&self) -> Zxid {
         self.snapshots.last().map_or(Zxid::ZERO, |snapshot| snapshot.zxid)
@@ -240,7 +254,8 @@ impl BackupFile<SnapshotRecord> {
         let Some(record) = self.record else {
             return verify_snapshot(&self.path, &self.path).map_err(|error| DamagedFile::new(&self.path, error));
         };
-        let found = self.measure().map_err(|error| DamagedFile::io(&self.path, &error))?;
+        let measured = self.measure(record.taken_ms);
+        let found = measured.map_err(|error| DamagedFile::io(&self.path, &error))?;
         if found.len != record.len {
             let problem = format!("it has {} bytes instead of {}", found.len, record.len);
             return Err(DamagedFile::new(&self.path, problem));
@@ -252,7 +267,7 @@ impl BackupFile<SnapshotRecord> {
     }
 
     /// Reads the file and computes a manifest record for it.
-    pub(crate) fn measure(&self) -> io::Result<SnapshotRecord> {
+    pub(crate) fn measure(&self, taken_ms: i64) -> io::Result<SnapshotRecord> {
         let mut file = buffered(&self.path)?;
         let mut hasher = crc32fast::Hasher::new();
         let mut len = 0;
@@ -269,24 +284,10 @@ impl BackupFile<SnapshotRecord> {
         Ok(SnapshotRecord {
             len,
             crc32: hasher.finalize(),
-            taken_ms: modified_ms(file.get_ref())?,
+            taken_ms,
+            renewed_ms: None,
         })
     }
-
-    /// Returns when the snapshot was taken, in ms since 1970. Without a record, this is the file's modification time,
-    /// which is too late if the file was copied, but never too early.
-    pub(crate) fn taken_ms(&self) -> i64 {
-        if let Some(record) = self.record {
-            return record.taken_ms;
-        }
-        let modified = File::open(&self.path).and_then(|file| modified_ms(&file));
-        modified.unwrap_or(i64::MAX)
-    }
-}
-
-fn modified_ms(file: &File) -> io::Result<i64> {
-    let modified = file.metadata()?.modified()?;
-    Ok(Timestamp::try_from(modified).map_or(i64::MAX, Timestamp::as_millisecond))
 }
 
 /// Combines the files in `dir` with the manifest's records, sorted by zxid. A file may be in only one of them.

@@ -15,6 +15,9 @@
 //! <directory>/lock                                    held by the process that writes the backup
 //! ```
 //!
+//! Nothing depends on a file's time, which a copy changes and a network share may refuse to set. Times come from the
+//! manifest, the transactions and the timelines' names.
+//!
 //! Writing: `runner` decides what to fetch and from which `source` server. `timeline` writes the files, and `store`
 //! manages the directory. `repair` checks a backup before it is continued, and `continuity` checks a server's log
 //! against a snapshot. `history` decides whether two timelines are related, `prune` removes old files, and `private`

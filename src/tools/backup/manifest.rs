@@ -65,6 +65,16 @@ pub(super) struct SnapshotRecord {
     pub crc32: u32,
     /// When the snapshot was taken, in ms since 1970.
     pub taken_ms: i64,
+    /// When an idle server last returned the same state as a new snapshot, in ms since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renewed_ms: Option<i64>,
+}
+
+impl SnapshotRecord {
+    /// Returns the time from which the interval to the next snapshot is counted, in ms since 1970.
+    pub(crate) fn fetched_ms(self) -> i64 {
+        self.renewed_ms.unwrap_or(self.taken_ms)
+    }
 }
 
 /// The manifest's entry for a log file. It needs no checksum, because each transaction has its own.

@@ -128,7 +128,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 fn expired_files(listing: &TimelineFiles, horizon_ms: i64) -> Vec<PathBuf> {
     let is_base = |&index: &usize| {
         let snapshot = &listing.snapshots[index];
-        snapshot.taken_ms() <= horizon_ms && snapshot.check().is_ok()
+        listing.taken_ms(snapshot) <= horizon_ms && snapshot.check().is_ok()
     };
     // `base` is the snapshot that becomes the first. The current first snapshot needs no check, because choosing it
     // removes no other snapshot.

@@ -8,7 +8,7 @@
 //! Older files are not checked, because that would make every run as slow as `verify`.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use codec::java_dir::VERSION_DIR;
@@ -92,7 +92,7 @@ fn write_manifest(root: &Path, catalog: &Catalog) -> io::Result<()> {
 /// make the backup look as if it had never had a manifest.
 fn copy_manifest_aside(root: &Path, path: &Path) -> io::Result<()> {
     if path.exists() {
-        let copied = fs::copy(path, path_in_damaged_dir(root, path)?);
+        let copied = private::copy(path, &path_in_damaged_dir(root, path)?, u64::MAX);
         copied.map_err(|error| io::Error::other(format!("cannot set {} aside: {error}", path.display())))?;
     }
     Ok(())
@@ -106,7 +106,12 @@ fn open_newest(root: &Path, newest: &mut TimelineFiles, found: &mut Vec<DamagedF
     if has_intact_snapshot {
         repair_log(root, newest, found)?;
         backup_end.needs_snapshot = newest.snapshots.len() < snapshot_count;
-        backup_end.timeline = Some(Timeline::open(&newest.dir)?);
+        let snapshot = newest.snapshots.last().expect("one is intact");
+        let snapshot_ms = match snapshot.record {
+            Some(record) => record.fetched_ms(),
+            None => newest.taken_ms(snapshot),
+        };
+        backup_end.timeline = Some(Timeline::open(&newest.dir, snapshot_ms)?);
         *newest = TimelineFiles::read(&newest.dir, newest.record.take()).map_err(invalid)?;
     } else if newest.dir.exists() {
         backup_end.unusable = Some(newest.name.clone());
@@ -184,7 +189,7 @@ fn repair_log(root: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedF
         Ok(()) if is_torn && listing.record.is_none() => {
             let path = &listing.logs.last().expect("a log was torn").path;
             let copy = path_in_damaged_dir(root, path)?;
-            fs::copy(path, &copy)?;
+            private::copy(path, &copy, u64::MAX)?;
             tracing::warn!(
                 "{} ends with an incomplete transaction. A copy is kept as {}",
                 path.display(),
@@ -215,9 +220,7 @@ fn truncate_log_at(
     let path = listing.logs[index].path.clone();
     let copy = listing.dir.join(VERSION_DIR).join(RECEIVING);
     if intact_len > 0 {
-        let mut file = private::create_file(&copy)?;
-        io::copy(&mut File::open(&path)?.take(intact_len), &mut file)?;
-        file.sync_all()?;
+        private::copy(&path, &copy, intact_len)?;
     }
     for later in listing.logs.split_off(index + 1).iter().rev() {
         set_aside_and_unrecord(root, listing, &later.path)?;
@@ -355,15 +358,24 @@ fn path_in_damaged_dir(root: &Path, path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Returns the timeline's record, updated with the files that are new or have grown. The record never shrinks, so that
-/// damage stays detectable. `open_log` is a log whose length and last zxid the caller already knows.
-pub(crate) fn extended_record(
-    listing: &TimelineFiles,
-    open_log: Option<(&Path, LogRecord)>,
-) -> io::Result<TimelineRecord> {
+/// damage stays detectable. `open` is the timeline if it is being written. It knows when its last snapshot was fetched,
+/// and the length and last zxid of its last log.
+pub(crate) fn extended_record(listing: &TimelineFiles, open: Option<&Timeline>) -> io::Result<TimelineRecord> {
     let mut record = listing.record.clone().unwrap_or_default();
-    for snapshot in listing.snapshots.iter().filter(|snapshot| snapshot.record.is_none()) {
-        record.snapshots.insert(file_name(&snapshot.path), snapshot.measure()?);
+    for snapshot in &listing.snapshots {
+        let writer = open.filter(|timeline| timeline.snapshot() == snapshot.zxid);
+        let fetched_ms = writer.map(Timeline::snapshot_ms);
+        let mut measured = match snapshot.record {
+            Some(known) => known,
+            None => snapshot.measure(fetched_ms.unwrap_or_else(|| listing.taken_ms(snapshot)))?,
+        };
+        if fetched_ms.is_some_and(|time| time != measured.fetched_ms()) {
+            measured.renewed_ms = fetched_ms;
+        }
+        record.snapshots.insert(file_name(&snapshot.path), measured);
     }
+
+    let open_log = open.and_then(Timeline::open_log);
     for log in &listing.logs {
         let len = fs::metadata(&log.path).map_or(0, |file| file.len());
         let measured = if let Some((path, known)) = open_log
@@ -402,8 +414,17 @@ pub(crate) fn mark_recorded(listing: &TimelineFiles) -> io::Result<()> {
     if marker.exists() || !listing.dir.exists() {
         return Ok(());
     }
+    let mut restricted = Ok(());
     for path in listing.files().chain([&listing.dir.join(VERSION_DIR), &listing.dir]) {
-        private::restrict(path);
+        restricted = restricted.and(private::restrict(path));
+    }
+    // This is no error, because some network file systems have no modes.
+    if let Err(error) = restricted {
+        tracing::warn!(
+            "other users may be able to read {}: cannot change its mode: {error}. On a network share, restrict access \
+             with the options of the mount",
+            listing.dir.display()
+        );
     }
     private::create_file(&marker)?;
     durable::sync_dir(&listing.dir)

@@ -21,7 +21,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use ids::Zxid;
 use jiff::Span;
@@ -288,7 +288,7 @@ impl BackupRunner {
         let Some(timeline) = &mut backup_end.timeline else {
             return Ok(None);
         };
-        let is_due = is_snapshot_due(timeline, self.snapshot_every)?;
+        let is_due = is_snapshot_due(timeline, self.snapshot_every);
 
         // The verification holds only for its connection, because a new one may lead to a different server.
         let is_still_verified = was_source_verified && source.is_connected();
@@ -344,10 +344,10 @@ impl BackupRunner {
             reject_older(server_last, epoch, zxid_min)?;
         }
 
-        let fetch = async |file: &mut File| -> Result<Zxid, BackupRoundError> {
+        let fetch = async |file: &mut File| -> Result<StartState, BackupRoundError> {
             let zxid = source.snapshot(file).await?;
             reject_older(zxid, epoch, zxid_min)?;
-            Ok(zxid)
+            Ok(StartState::current(zxid))
         };
         let timeline = Timeline::begin(&received, fetch).await?;
         let timeline = adopt(&self.store, timeline, &received, backup_end)?;
@@ -446,12 +446,8 @@ async fn fetch_first_log(
 }
 
 /// Returns whether the timeline's last snapshot is at least `interval` old.
-fn is_snapshot_due(timeline: &Timeline, interval: Span) -> io::Result<bool> {
-    let due = time_ago(interval).map(SystemTime::from);
-    match (timeline.snapshot_written()?, due) {
-        (Some(written), Some(due)) => Ok(written <= due),
-        _ => Ok(false),
-    }
+fn is_snapshot_due(timeline: &Timeline, interval: Span) -> bool {
+    time_ago(interval).is_some_and(|due| timeline.snapshot_ms() <= due.as_millisecond())
 }
 
 /// Adds a snapshot to the timeline. If it cannot be stored, fetches the log before failing, because there may still be
@@ -461,7 +457,10 @@ async fn add_snapshot(
     timeline: &mut Timeline,
     store: &BackupStore,
 ) -> Result<Zxid, BackupRoundError> {
-    let fetch = async |file: &mut File| -> Result<Zxid, BackupRoundError> { Ok(source.snapshot(file).await?) };
+    let fetch = async |file: &mut File| -> Result<StartState, BackupRoundError> {
+        let zxid = source.snapshot(file).await?;
+        Ok(StartState::current(zxid))
+    };
     let error = match timeline.add_snapshot(fetch).await {
         Err(BackupRoundError::Io(error) | BackupRoundError::Source(SourceError::Target(error))) => error,
         result => return result,

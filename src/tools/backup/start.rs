@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use ids::Zxid;
+use jiff::Timestamp;
 
 use crate::catalog::{BackupFile, TimelineFiles};
 use crate::log_reader::txn_at;
@@ -17,7 +18,7 @@ pub enum Since {
     Time(i64),
 }
 
-/// The first state of a timeline, or one that a server offers for that.
+/// The state in a snapshot, such as the first of a timeline, or one that a server offers for that.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StartState {
     /// The state's last transaction.
@@ -40,9 +41,17 @@ impl StartState {
         }
     }
 
+    /// Returns the state in a snapshot that a server has just taken.
+    pub(crate) fn current(zxid: Zxid) -> StartState {
+        StartState {
+            zxid,
+            time_ms: Timestamp::now().as_millisecond(),
+        }
+    }
+
     /// Returns the state in a snapshot of `listing`.
     pub(crate) fn at(listing: &TimelineFiles, snapshot: &BackupFile<SnapshotRecord>) -> StartState {
-        let time_ms = txn_at(listing, snapshot.zxid).map_or(snapshot.taken_ms(), |txn| txn.time);
+        let time_ms = txn_at(listing, snapshot.zxid).map_or_else(|| listing.taken_ms(snapshot), |txn| txn.time);
         StartState {
             zxid: snapshot.zxid,
             time_ms,

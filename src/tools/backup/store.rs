@@ -40,7 +40,8 @@ impl BackupStore {
         // If the directory cannot be created, taking the lock reports the reason.
         _ = private::create_dir(dir);
         let lock = DirLock::take(dir)?;
-        private::restrict(&dir.join("lock"));
+        // The lock contains only a process id.
+        _ = private::restrict(&dir.join("lock"));
         Ok(BackupStore {
             dir: dir.to_owned(),
             _lock: lock,
@@ -175,7 +176,7 @@ impl BackupStore {
         };
         let name = file_name(timeline.root());
         let listing = TimelineFiles::read(timeline.root(), manifest.0.remove(&name)).map_err(invalid)?;
-        let mut record = repair::extended_record(&listing, timeline.open_log())?;
+        let mut record = repair::extended_record(&listing, Some(timeline))?;
         record.is_unconfirmed = false;
         if synced_at.is_some() {
             record.end_at_last_file();

@@ -3,12 +3,14 @@
 //! Invariant: a snapshot gets its final name only when it is complete on disk, and is never replaced. A log is only
 //! ever truncated to remove an incomplete write, either when the timeline is opened or right after a write fails.
 //!
+//! No file stays open between calls, because SMB refuses to rename a directory with an open file.
+//!
 //! The manifest is maintained by `store`, and damage is handled by `repair`.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use codec::java_dir::{LOG, SNAPSHOT, VERSION_DIR, files, open};
 use codec::java_file::{FileError, HEADER_LEN, LogFile, read_snapshot};
@@ -18,6 +20,7 @@ use user_file::durable::sync_dir;
 
 use crate::manifest::LogRecord;
 use crate::private;
+use crate::start::StartState;
 use crate::torn_write::{ENTRY_OVERHEAD, ExpectedLen, is_torn_write};
 
 /// The temporary name of a file or timeline until it is complete.
@@ -31,6 +34,8 @@ pub(crate) struct Timeline {
     dir: PathBuf,
     /// The zxid of the last snapshot.
     snapshot: Zxid,
+    /// See [`snapshot_ms`](Timeline::snapshot_ms).
+    snapshot_ms: i64,
     tail: Option<Tail>,
     /// Whether the next append starts a new log file.
     needs_new_log: bool,
@@ -39,7 +44,6 @@ pub(crate) struct Timeline {
 /// The log file that is being appended to.
 struct Tail {
     path: PathBuf,
-    file: File,
     len: u64,
     last: TimelineEntry,
 }
@@ -143,7 +147,7 @@ impl Timeline {
     /// The snapshot cannot be fetched or written.
     pub(crate) async fn begin<E: From<io::Error>>(
         dir: &Path,
-        fetch: impl AsyncFnOnce(&mut File) -> Result<Zxid, E>,
+        fetch: impl AsyncFnOnce(&mut File) -> Result<StartState, E>,
     ) -> Result<Timeline, E> {
         let version_dir = dir.join(VERSION_DIR);
         private::create_dir(&version_dir)?;
@@ -151,17 +155,18 @@ impl Timeline {
         sync_dir(dir)?;
         Ok(Timeline {
             dir: version_dir,
-            snapshot,
+            snapshot: snapshot.zxid,
+            snapshot_ms: snapshot.time_ms,
             tail: None,
             needs_new_log: true,
         })
     }
 
-    /// Opens an existing timeline to continue it.
+    /// Opens an existing timeline to continue it. `snapshot_ms` is when its last snapshot was fetched.
     ///
     /// # Errors
     /// The log is damaged, or cannot be read.
-    pub(crate) fn open(dir: &Path) -> io::Result<Timeline> {
+    pub(crate) fn open(dir: &Path, snapshot_ms: i64) -> io::Result<Timeline> {
         let dir = dir.join(VERSION_DIR);
         // Remove what an interrupted transfer has left. Usually there is no such file.
         let _ = fs::remove_file(dir.join(RECEIVING));
@@ -171,6 +176,7 @@ impl Timeline {
         let mut timeline = Timeline {
             dir,
             snapshot,
+            snapshot_ms,
             tail: None,
             needs_new_log: false,
         };
@@ -246,15 +252,9 @@ impl Timeline {
         snapshots(&self.dir)
     }
 
-    /// Returns when the last snapshot was written.
-    ///
-    /// # Errors
-    /// The directory cannot be read.
-    pub(crate) fn snapshot_written(&self) -> io::Result<Option<SystemTime>> {
-        match snapshots(&self.dir)?.last() {
-            Some((_, path)) => Ok(Some(fs::metadata(path)?.modified()?)),
-            None => Ok(None),
-        }
+    /// Returns when the last snapshot was fetched, or the time of its state if that is a past one, in ms since 1970.
+    pub(crate) fn snapshot_ms(&self) -> i64 {
+        self.snapshot_ms
     }
 
     /// Adds a snapshot. The next append starts a new log file, so that the earlier ones can be pruned.
@@ -263,9 +263,11 @@ impl Timeline {
     /// The snapshot cannot be fetched or written. The timeline is unchanged.
     pub(crate) async fn add_snapshot<E: From<io::Error>>(
         &mut self,
-        fetch: impl AsyncFnOnce(&mut File) -> Result<Zxid, E>,
+        fetch: impl AsyncFnOnce(&mut File) -> Result<StartState, E>,
     ) -> Result<Zxid, E> {
-        self.snapshot = receive(&self.dir, fetch).await?;
+        let snapshot = receive(&self.dir, fetch).await?;
+        self.snapshot = snapshot.zxid;
+        self.snapshot_ms = snapshot.time_ms;
         self.needs_new_log = true;
         Ok(self.snapshot)
     }
@@ -324,11 +326,11 @@ impl Timeline {
 impl Tail {
     /// Appends encoded entries durably. `last` is the last of them.
     fn add(&mut self, bytes: &[u8], last: TimelineEntry) -> io::Result<()> {
-        let written = self.file.write_all(bytes).and_then(|()| self.file.sync_data());
+        let file = OpenOptions::new().write(true).open(&self.path)?;
+        let written = file.write_all_at(bytes, self.len).and_then(|()| file.sync_data());
         if let Err(error) = written {
             // After a failed sync, the file's content is unknown. Truncate it, so that the data is written again.
-            self.file.set_len(self.len)?;
-            self.file.seek(SeekFrom::Start(self.len))?;
+            file.set_len(self.len)?;
             return Err(error);
         }
         self.len += bytes.len() as u64;
@@ -345,7 +347,6 @@ fn create_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) ->
     file.sync_all()?;
     Ok(Tail {
         path: path.to_owned(),
-        file,
         len: (header.len() + bytes.len()) as u64,
         last,
     })
@@ -367,13 +368,11 @@ fn open_tail(path: &Path) -> io::Result<Option<Tail>> {
     }
 
     let Some(last) = last else { return Ok(None) };
-    let mut file = OpenOptions::new().write(true).open(path)?;
+    let file = OpenOptions::new().write(true).open(path)?;
     file.set_len(end)?;
     file.sync_all()?;
-    file.seek(SeekFrom::End(0))?;
     Ok(Some(Tail {
         path: path.to_owned(),
-        file,
         len: end,
         last,
     }))
@@ -382,17 +381,18 @@ fn open_tail(path: &Path) -> io::Result<Option<Tail>> {
 /// Fetches a snapshot, checks it, and renames it to its final name.
 async fn receive<E: From<io::Error>>(
     dir: &Path,
-    fetch: impl AsyncFnOnce(&mut File) -> Result<Zxid, E>,
-) -> Result<Zxid, E> {
+    fetch: impl AsyncFnOnce(&mut File) -> Result<StartState, E>,
+) -> Result<StartState, E> {
     let path = dir.join(RECEIVING);
     let mut file = private::create_file(&path)?;
     let fetch_and_finish = async {
-        let zxid = fetch(&mut file).await?;
+        let state = fetch(&mut file).await?;
         file.sync_all()?;
-        finish(dir, &path, zxid)?;
-        Ok(zxid)
+        drop(file);
+        finish(dir, &path, state.zxid)?;
+        Ok(state)
     };
-    let finished: Result<Zxid, E> = fetch_and_finish.await;
+    let finished: Result<StartState, E> = fetch_and_finish.await;
     if finished.is_err() {
         // If the removal fails too, the next `open` tries again.
         let _ = fs::remove_file(&path);
@@ -413,10 +413,8 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     let name = dir.join(format!("{SNAPSHOT}.{:x}{suffix}", zxid.to_u64()));
     verify_snapshot(path, &name).map_err(damaged)?;
     // If a snapshot with this zxid exists, nothing has changed since then. The manifest has that file's checksum, so
-    // keep the file and only update its modification time.
-    if let Some((_, existing)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
-        let file = OpenOptions::new().write(true).open(existing)?;
-        file.set_modified(SystemTime::now())?;
+    // keep the file.
+    if snapshots(dir)?.iter().any(|(known, _)| *known == zxid.to_u64()) {
         fs::remove_file(path)?;
     } else {
         fs::rename(path, name)?;

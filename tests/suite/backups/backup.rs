@@ -511,7 +511,7 @@ fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
         .set("/step", b"four", ANY_VERSION)
         .expect("the server serves");
 
-    // The saved snapshots keep their dates, so the default interval would make a new one due.
+    // The saved transactions are old, so the default interval would make a new one due.
     let words = ["backup", "--snapshot-every", "1000y", "--server", &admin.to_string()];
     let continued = ringkeeper(&words, Some(&backups)).expect_success("a backup");
     assert_lacks(&continued.stdout, "snapshot");

@@ -85,7 +85,7 @@ fn timeline_count(backups: &Path) -> usize {
 }
 
 /// Returns the present time, after which and before which no transaction has the same millisecond.
-fn moment() -> String {
+pub(super) fn moment() -> String {
     let wait_for_tick = || {
         let before = Timestamp::now().as_millisecond();
         until("the clock advances", || Timestamp::now().as_millisecond() > before);

@@ -8,10 +8,8 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::time::SystemTime;
 
 use ids::Zxid;
-use jiff::Timestamp;
 
 use super::log::{FetchedLog, can_continue, fetch_log};
 use super::{BackupRound, BackupRoundError, BackupRunner, adopt, all_failed, reject_older, warn_of};
@@ -157,13 +155,8 @@ async fn receive(
     start: StartState,
     dir: &Path,
 ) -> Result<(Timeline, FetchedLog), BackupRoundError> {
-    let fetch = async |file: &mut File| -> Result<Zxid, BackupRoundError> {
-        let sent = source.past_snapshot(start.zxid, file).await?;
-        // The manifest takes a snapshot's time from its file.
-        if let Ok(time) = Timestamp::from_millisecond(sent.time_ms) {
-            file.set_modified(SystemTime::from(time))?;
-        }
-        Ok(sent.zxid)
+    let fetch = async |file: &mut File| -> Result<StartState, BackupRoundError> {
+        Ok(source.past_snapshot(start.zxid, file).await?)
     };
     let mut timeline = Timeline::begin(dir, fetch).await?;
 

@@ -19,7 +19,7 @@ fn begin(dir: &Path) -> Timeline {
     let snapshot = testdata::snapshots()[0].clone();
     let fetch = async |file: &mut File| {
         file.write_all(&snapshot)?;
-        Ok::<_, io::Error>(Zxid::from_u64(1))
+        Ok::<_, io::Error>(StartState::current(Zxid::from_u64(1)))
     };
     futures_lite::future::block_on(Timeline::begin(dir, fetch)).unwrap()
 }
@@ -49,7 +49,7 @@ fn overlapping_chunks_are_written_once_and_a_snapshot_starts_a_new_log() {
     assert_eq!(timeline.append(&chunk(7..10)).unwrap(), 2);
     assert_eq!(logs(&dir.join(VERSION_DIR)).unwrap().len(), 2);
     assert_eq!(count(&dir), 10);
-    assert_eq!(Timeline::open(&dir).unwrap().last(), timeline.last());
+    assert_eq!(Timeline::open(&dir, 0).unwrap().last(), timeline.last());
 }
 
 /// After a crash at any point of the last write, the log continues after the last complete transaction.
@@ -63,7 +63,7 @@ fn a_torn_write_is_truncated_and_the_log_continues() {
     // Cut within the last entry, within the first one, at the end of the 16-byte header, and within the header.
     for len in [whole.len() - 1, whole.len() - 20, 17, 16, 3, 0] {
         fs::write(&path, &whole[..len]).unwrap();
-        let mut timeline = Timeline::open(&dir).unwrap();
+        let mut timeline = Timeline::open(&dir, 0).unwrap();
         let kept = timeline.last().map_or(0, |last| last.zxid.to_u64());
         timeline.append(&chunk(0..8)).unwrap();
         assert_eq!(count(&dir), 8, "truncated to {len} bytes, last remaining zxid {kept:x}");
@@ -96,8 +96,23 @@ fn an_incomplete_snapshot_is_discarded() {
     let snapshot = testdata::snapshots()[0].clone();
     let fetch = async |file: &mut File| {
         file.write_all(&snapshot[..snapshot.len() / 2])?;
-        Ok::<_, io::Error>(Zxid::from_u64(9))
+        Ok::<_, io::Error>(StartState::current(Zxid::from_u64(9)))
     };
     assert!(futures_lite::future::block_on(timeline.add_snapshot(fetch)).is_err());
     assert_eq!(snapshots(&dir.join(VERSION_DIR)).unwrap().len(), 1);
+}
+
+/// SMB refuses to rename a directory with an open file, and `backup --since` renames a timeline that has a log.
+#[test]
+fn no_file_stays_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().canonicalize().unwrap();
+    let mut timeline = begin(&dir.join("a"));
+    timeline.append(&chunk(0..4)).unwrap();
+    timeline.append(&chunk(4..8)).unwrap();
+
+    for descriptor in fs::read_dir("/proc/self/fd").unwrap().flatten() {
+        let file = fs::read_link(descriptor.path()).unwrap_or_default();
+        assert!(!file.starts_with(&dir), "{} is open", file.display());
+    }
 }
