@@ -6,6 +6,7 @@ mod backup_source;
 mod file_times;
 pub(crate) mod gaps;
 mod import;
+mod import_source;
 mod interrupted;
 mod java_data;
 mod limits;

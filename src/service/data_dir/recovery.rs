@@ -23,6 +23,7 @@ pub(crate) mod epochs;
 pub(crate) mod foreign;
 pub mod generation;
 pub(crate) mod identity;
+pub mod import_source;
 pub mod load;
 pub mod read_ahead;
 pub mod repair;
@@ -92,6 +93,7 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
 
     let paths = DataPaths::new(config);
     refuse_foreign_data(config, &paths)?;
+    import_source::refuse_later_writes(config)?;
     let disk = OsDisk::new();
     let checked = dir_check::check(&disk, config, &paths).await?;
     let Some(mismatch) = mismatch_at_start(&disk, config, &checked).await else {

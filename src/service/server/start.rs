@@ -180,6 +180,7 @@ fn claim_data(config: &Config) -> Result<(Vec<DirLock>, Option<ZooKeeperWatch>),
     restored::activate(config)?;
     // Check before locking, because locking creates files.
     recovery::refuse_foreign_data(config, &paths)?;
+    recovery::import_source::refuse_later_writes(config)?;
     let locks = recovery::lock(&paths, config)?;
     let watch = ZooKeeperWatch::begin(config)?;
     if verifies_tickets(config) {

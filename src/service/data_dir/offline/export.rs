@@ -32,13 +32,12 @@ use crate::recovery::data_paths::DataPaths;
 use crate::recovery::epochs::{self, EpochRecord};
 use crate::recovery::generation::tree_options;
 use crate::recovery::read_ahead::LoadThreads;
+use crate::recovery::zookeeper_files::EXPORT_MARKER;
 use crate::recovery::{Recovery, check_directories, dir_check, load, lock, recover, strategy};
 use crate::snapshot::SnapshotBody;
 
 /// The znode that holds a quota on the whole tree.
 const ROOT_LIMITS: &str = "/zookeeper/quota/zookeeper_limits";
-/// The name of the marker, which ZooKeeper ignores.
-pub(super) const MARKER: &str = "ringkeeper-export";
 
 /// The result of an export.
 pub struct Exported {
@@ -134,7 +133,7 @@ async fn load_without_log(config: &Config, paths: &DataPaths) -> Result<Option<(
 /// used by ZooKeeper.
 pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<ImportedState> {
     let dir = version_dir(dir);
-    let marker = dir.join(MARKER);
+    let marker = dir.join(EXPORT_MARKER);
     let expected = marker_text(&dir).ok()?;
     // Check the type and the length first, so that a huge file or a pipe is never read.
     let has_expected_len = marker
@@ -158,7 +157,7 @@ fn write_marker(dir: &Path) -> io::Result<()> {
         let _ = file.set_modified(UNIX_EPOCH + Duration::from_secs(modified_s));
         file.sync_all()?;
     }
-    write_synced(&dir.join(MARKER), &marker_text(dir)?)
+    write_synced(&dir.join(EXPORT_MARKER), &marker_text(dir)?)
 }
 
 /// Returns a line with the name, length and modification time of each of ZooKeeper's files.

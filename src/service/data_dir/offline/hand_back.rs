@@ -11,11 +11,11 @@ use codec::java_dir::{self, LOG, SNAPSHOT};
 use ids::Zxid;
 use user_file::durable::sync_dir;
 
-use super::export::{MARKER, zookeeper_files};
+use super::export::zookeeper_files;
 use super::running::wait_until_closed;
 use crate::recovery::advice::unused_sibling;
 use crate::recovery::data_paths::is_same_dir;
-use crate::recovery::zookeeper_files::ZooKeeperFiles;
+use crate::recovery::zookeeper_files::{EXPORT_MARKER, ZooKeeperFiles};
 
 /// How long a ZooKeeper that is starting gets to read its stale snapshot.
 const READ_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -73,7 +73,7 @@ fn move_aside(dir: &Path) -> io::Result<Option<PathBuf>> {
     if paths.is_empty() {
         return Ok(None);
     }
-    paths.extend(Some(dir.join(MARKER)).filter(|marker| marker.exists()));
+    paths.extend(Some(dir.join(EXPORT_MARKER)).filter(|marker| marker.exists()));
 
     let aside = unused_sibling(&dir.join("zookeeper"));
     fs::create_dir(&aside)?;

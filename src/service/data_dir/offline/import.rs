@@ -27,10 +27,25 @@ use super::owner::as_caller;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::generation::tree_options;
 use crate::recovery::identity::{Identity, IdentityFile};
+use crate::recovery::import_source::ImportSource;
 use crate::recovery::repair::first_unused_zxid;
 use crate::recovery::zookeeper_files::{ZooKeeperFiles, write_record};
 use crate::recovery::{copy, dir_check, epochs, lock};
 use crate::snapshot::{SnapshotBody, metadata};
+
+/// A state that is to become a server's data.
+pub struct ImportInput {
+    /// The state.
+    pub state: ImportedState,
+    /// The directories in which ZooKeeper must not continue that state, if there are any.
+    pub source: Option<ImportSource>,
+}
+
+impl From<ImportedState> for ImportInput {
+    fn from(state: ImportedState) -> ImportInput {
+        ImportInput { state, source: None }
+    }
+}
 
 /// What is known about the history of a state that becomes a server's data.
 #[derive(Clone, Copy)]
@@ -56,9 +71,9 @@ pub(super) struct Original {
 ///
 /// # Errors
 /// If the server already has data, the files cannot be read, or a directory cannot be used.
-pub async fn import(
+pub async fn import<I: Into<ImportInput>>(
     config: &Config,
-    read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
+    read: impl FnOnce(TreeOptions) -> Result<I, UnreadableData>,
 ) -> Result<ImportedState, RunError> {
     let disk = OsDisk::new();
     let paths = DataPaths::new(config);
@@ -89,9 +104,9 @@ pub async fn import(
 ///
 /// # Errors
 /// If the files cannot be read, or the state cannot be written.
-pub async fn prepare(
+pub async fn prepare<I: Into<ImportInput>>(
     config: &Config,
-    read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
+    read: impl FnOnce(TreeOptions) -> Result<I, UnreadableData>,
 ) -> Result<ImportedState, RunError> {
     let unfinished = begin(config)?;
     let options = TreeOptions {
@@ -100,8 +115,8 @@ pub async fn prepare(
     };
     // Observe ZooKeeper's files before they are read, so that the record never includes a write that the state lacks.
     let record = as_caller(|| ZooKeeperFiles::new(config).observe());
-    let mut state = match read(options) {
-        Ok(state) => state,
+    let ImportInput { mut state, source } = match read(options) {
+        Ok(input) => input.into(),
         Err(UnreadableData { path, problem }) => {
             fs::remove_dir_all(&unfinished.base).map_err(|error| cannot("remove", &unfinished, &error))?;
             return Err(RunError::Recovery(
@@ -119,6 +134,11 @@ pub async fn prepare(
         state.continued_at_ms,
     )
     .await?;
+
+    if let Some(source) = source {
+        let saved = source.save(config, &unfinished.base, state.tree.last_zxid());
+        saved.map_err(|error| cannot("record the source of the import in", &unfinished, &error))?;
+    }
 
     // A later start must notice if ZooKeeper runs in these directories again.
     let is_import = state.continued_to.is_none();

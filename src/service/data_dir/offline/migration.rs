@@ -14,11 +14,13 @@ use tree::tree::TreeOptions;
 
 use super::export::{self, Exported, read_unchanged_export};
 use super::hand_back::replace_files;
+use super::import::ImportInput;
 use super::running::{self, StillRunning, WriteCheck};
 use super::unused_import::{has_other_members, is_unused};
 use super::{import, restored};
 use crate::recovery::data_paths::{DataPaths, is_restore_pending};
 use crate::recovery::foreign::{self, Newest};
+use crate::recovery::import_source::ImportSource;
 use crate::recovery::zookeeper_files::{ZooKeeperFiles, if_exists, oldest_snapshot, write_export_mark};
 use crate::recovery::{dir_check, lock, refuse_foreign_data};
 
@@ -143,7 +145,13 @@ async fn import_zookeepers_data(config: &Config, paths: &DataPaths) -> Result<()
 async fn prepare_import(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
     let unfinished = paths.import_dir();
     let write_check = WriteCheck::begin(&config.local.data_log_dir);
-    let prepared = import::prepare(config, |options| read_in_place(config, options)).await;
+    let read = |options| -> Result<ImportInput, UnreadableData> {
+        // This takes effect only if our data is moved to other directories.
+        let source = ImportSource::observe(config, &config.local.data_dir, &config.local.data_log_dir).ok();
+        let state = read_in_place(config, options)?;
+        Ok(ImportInput { state, source })
+    };
+    let prepared = import::prepare(config, read).await;
     // Report a write first, because it can also make the files look damaged.
     let checked = write_check.finish().map_err(stop_it_first);
     match checked.and(prepared.map_err(|error| with_advice(error, config))) {

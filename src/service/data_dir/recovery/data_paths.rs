@@ -9,6 +9,7 @@
 //! <base>/stamp                      detects whether the directory was copied since the last start
 //! <base>/within-data-limit          exists if the data has been under ringkeeper.dataMemoryMb=auto
 //! <base>/zookeeper-files            ZooKeeper's files as they were at an import or export in the same directories
+//! <base>/imported-from              the directories of an import, and ZooKeeper's files there at that time
 //! <base>/exported                   exists from a migration in either direction until the server serves again
 //! <log base>/owner                  location of the data, if the two bases differ
 //! <base>/snapshots <log base>/log   generation 0

@@ -29,6 +29,8 @@ use record::LogPosition;
 pub(crate) use record::Record;
 pub use record::fuzz_zookeeper_files;
 
+/// The name of the marker in an export, which ZooKeeper ignores. See `offline::export`.
+pub(crate) const EXPORT_MARKER: &str = "ringkeeper-export";
 const RECORD: &str = "zookeeper-files";
 const EXPORT_MARK: &str = "exported";
 /// ZooKeeper ignores what follows the zxid, and prints the name in its error.
@@ -89,17 +91,30 @@ impl ZooKeeperFiles {
     /// Returns whether the files have anything that `record` lacks. Removed files are no change: ZooKeeper purges them
     /// even if it cannot start, and so may an operator.
     pub(crate) fn differ_from(&self, record: &Record) -> io::Result<bool> {
-        if !self.listing()?.is_subset(&record.listing) {
-            return Ok(true);
-        }
-        if let Some(recorded) = record.first_checksum
-            && self.first_checksum()?.is_some_and(|found| found != recorded)
-        {
+        if !self.listing()?.is_subset(&record.listing) || self.has_other_first_entry(record)? {
             return Ok(true);
         }
         let Some(end) = record.log_end else { return Ok(false) };
         let has_entry = if_readable(java_dir::has_entry_at(&self.log_file(end.file), end.offset_bytes))?;
         Ok(has_entry == Some(true))
+    }
+
+    /// Returns the log files that have entries which `record` lacks, each with the offset at which those begin.
+    pub(super) fn logs_beyond(&self, record: &Record) -> io::Result<Vec<(PathBuf, u64)>> {
+        let mut beyond = Vec::new();
+        for first_zxid in self.logs()? {
+            let path = self.log_file(first_zxid);
+            let is_listed = record.listing.contains(&format!("{LOG}.{first_zxid:x}"));
+            if !is_listed || (first_zxid == 1 && self.has_other_first_entry(record)?) {
+                beyond.push((path, 0));
+            } else if let Some(end) = record.log_end
+                && end.file == first_zxid
+                && java_dir::has_entry_at(&path, end.offset_bytes)?
+            {
+                beyond.push((path, end.offset_bytes));
+            }
+        }
+        Ok(beyond)
     }
 
     /// Returns whether the files are an export, or a finished import, that ZooKeeper may have continued. They are not
@@ -195,6 +210,14 @@ impl ZooKeeperFiles {
         Ok(Some((LogPosition { file, offset_bytes }, end.last)))
     }
 
+    /// Returns whether `log.1` is not the recorded one, because ZooKeeper has begun again without data.
+    fn has_other_first_entry(&self, record: &Record) -> io::Result<bool> {
+        let Some(recorded) = record.first_checksum else {
+            return Ok(false);
+        };
+        Ok(self.first_checksum()?.is_some_and(|found| found != recorded))
+    }
+
     fn first_checksum(&self) -> io::Result<Option<u32>> {
         let first_zxid = 1;
         Ok(if_readable(java_dir::first_checksum(&self.log_file(first_zxid)))?.flatten())
@@ -262,7 +285,7 @@ fn if_readable<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Creates or replaces a file atomically. ZooKeeper would delete an empty guard.
-fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn write_durably(path: &Path, text: &str) -> io::Result<()> {
     let unfinished = path.with_file_name("ringkeeper.tmp");
     let file = File::create(&unfinished)?;
     durable::replace(path, &unfinished, file, text.as_bytes())

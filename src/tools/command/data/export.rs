@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use config::Config;
 use data_dir::offline::export::{Exported, export};
+use data_dir::recovery::import_source::warn_of_later_writes;
 use output::outln;
 
 use super::offline;
@@ -36,6 +37,9 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         outln!("nodes      {nodes}");
         outln!("reached    zxid {last}");
     };
-    let export = async |config: &Config| export(config, &arguments.dir).await;
+    let export = async |config: &Config| {
+        warn_of_later_writes(config);
+        export(config, &arguments.dir).await
+    };
     offline::run(&arguments.defines, Some(&arguments.path), export, print_summary)
 }

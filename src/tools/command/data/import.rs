@@ -4,14 +4,16 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{fs, io};
 
+use backup::store::is_timeline;
 use clap::Args;
 use codec::java_dir::{self, ImportedState, LOG, LogDir, Tolerance, UnreadableData, VERSION_DIR, version_dir};
 use config::Config;
 use data_dir::offline::export::read_unchanged_export;
-use data_dir::offline::import;
+use data_dir::offline::import::{self, ImportInput};
 use data_dir::offline::owner::as_caller;
 use data_dir::offline::running::{self, StillRunning, WriteCheck};
 use data_dir::recovery::data_paths::is_same_dir;
+use data_dir::recovery::import_source::ImportSource;
 use output::outln;
 use process::error::RunError;
 use server::start;
@@ -27,7 +29,7 @@ use crate::options::defines::Defines;
 /// member's files separately. `ringkeeper server --migrate from-zookeeper` does the same when it is needed.
 ///
 /// The import fails if the transaction log is missing, incomplete, still being written, or does not belong to the
-/// snapshots.
+/// snapshots. If ZooKeeper later writes to these files again, the server refuses to start.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper import /var/lib/zookeeper /etc/zookeeper/zoo.cfg
@@ -92,11 +94,14 @@ fn read_zookeeper_data(
     config: &Config,
     options: TreeOptions,
     is_log_unused: bool,
-) -> Result<ImportedState, UnreadableData> {
+) -> Result<ImportInput, UnreadableData> {
     let data_dir = &arguments.data_dir;
     let has_named_log = arguments.log.as_deref().is_some_and(has_log);
     if !has_named_log && let Some(state) = read_unchanged_export(data_dir, options) {
-        return Ok(state);
+        // An export has no log, so any log that exists by now is a later one.
+        let log_path = arguments.log.as_deref().unwrap_or(data_dir);
+        let source = observe_source(config, data_dir, log_path);
+        return Ok(ImportInput { state, source });
     }
 
     let log_path = match &arguments.log {
@@ -128,13 +133,34 @@ fn read_zookeeper_data(
         return Err(stop_it_first(data_dir, running));
     }
 
+    let mut source = observe_source(config, data_dir, log_path);
     let read = java_dir::read_stopped(data_dir, log_dir, options, tolerance);
     match was_stopped.and(write_check.finish()) {
         Ok(()) => {}
-        Err(running) if arguments.allow_incomplete => tracing::warn!("{running}; its later writes are not imported"),
+        Err(running) if arguments.allow_incomplete => {
+            tracing::warn!("{running}; its later writes are not imported");
+            // The operator has accepted that, so those writes must not stop the server.
+            source = None;
+        }
         Err(running) => return Err(stop_it_first(data_dir, &running)),
     }
-    read
+    Ok(ImportInput { state: read?, source })
+}
+
+/// Notes ZooKeeper's files, so that a start of the server notices later writes.
+fn observe_source(config: &Config, data_dir: &Path, log_dir: &Path) -> Option<ImportSource> {
+    // A backup may continue with the writes of the importing server.
+    if is_timeline(data_dir) {
+        return None;
+    }
+    match ImportSource::observe(config, data_dir, log_dir) {
+        Ok(source) => Some(source),
+        Err(error) => {
+            let dir = log_dir.display();
+            tracing::warn!("the server will not notice if ZooKeeper writes in {dir} again: {error}");
+            None
+        }
+    }
 }
 
 fn stop_it_first(data_dir: &Path, running: &StillRunning) -> UnreadableData {
