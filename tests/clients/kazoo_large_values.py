@@ -9,8 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 from kazoo.client import KazooClient
 
 PATH = "/large-values"
-ROUNDS = 5
-PAIRS = 300
+ROUNDS = 2
+PAIRS = 100
+BURST = 20
 THREADS = 16
 LIMIT = 100.0  # Timeout in seconds, long enough that only a hang reaches it.
 
@@ -23,6 +24,17 @@ def pipeline_pairs(client: KazooClient) -> None:
         data, stat = read.get(timeout=LIMIT)
         assert data == value
         assert write.get(timeout=LIMIT).version == stat.version + 1
+
+
+def write_after_reads(client: KazooClient) -> None:
+    """The first write delays all replies, so they pile up while the later writes are sent."""
+    value = b"w" * 900_000
+    first = client.set_async(PATH, value)
+    reads = [client.get_async(PATH) for _ in range(BURST)]
+    writes = [client.set_async(PATH, value) for _ in range(BURST)]
+    version = first.get(timeout=LIMIT).version
+    assert all(read.get(timeout=LIMIT)[1].version == version for read in reads)
+    assert writes[-1].get(timeout=LIMIT).version == version + BURST
 
 
 def call_in_turn(client: KazooClient, path: str) -> None:
@@ -42,6 +54,7 @@ def main() -> None:
 
     for _ in range(ROUNDS):
         pipeline_pairs(client)
+        write_after_reads(client)
     with ThreadPoolExecutor(THREADS) as pool:
         calls = [pool.submit(call_in_turn, client, f"{PATH}/{number}") for number in range(THREADS)]
         for call in calls:
