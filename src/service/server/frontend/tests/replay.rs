@@ -147,7 +147,7 @@ fn a_replay_waits_for_a_client_that_does_not_read() {
 
     harness.send_resume(&mut client, last_seen);
     while harness.read(&mut client) == ReaderAction::Yield {}
-    assert_eq!(harness.read(&mut client), ReaderAction::Wait);
+    assert_eq!(harness.read(&mut client), ReaderAction::ReadAhead);
     let pending_bytes = client.link.pending_bytes();
     assert!((OUTBOX_HIGH_BYTES..3 * OUTBOX_HIGH_BYTES).contains(&pending_bytes));
     assert!(harness.frontend.budget.held_bytes() >= pending_bytes);
