@@ -9,6 +9,11 @@ use crate::{LocalSessions, Member, MemberLoginMethod, MemberVerifier, Membership
 const ENSEMBLE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888;2181\n\
                      server.3=[::3]:2888:3888:observer;10.0.0.3:2183\nserver.10=zoo10:2889:3888\n";
 
+/// Returns [`ENSEMBLE`] without its client ports, so that it causes no warning, and with these lines added.
+fn without_client_ports(lines: &str) -> String {
+    ENSEMBLE.replace(";2181", "").replace(";10.0.0.3:2183", "") + lines
+}
+
 /// Creates a directory with a zoo.cfg and this `myid`. It is also the dataDir.
 fn member(lines: &str, my_id: &str) -> ConfigDir {
     let folder = ConfigDir::new("");
@@ -337,7 +342,7 @@ fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
 
 #[test]
 fn a_leader_serves_clients_despite_an_invalid_setting() {
-    let folder = member(&format!("{ENSEMBLE}leaderServes=false"), "1");
+    let folder = member(&without_client_ports("leaderServes=false"), "1");
     assert!(membership(&folder).leader_serves, "only \"no\" keeps clients away");
     assert_eq!(folder.warnings(&[]).len(), 1);
 }
@@ -352,7 +357,7 @@ fn local_sessions_follow_their_two_settings() {
         LocalSessions::UntilEphemeral
     );
 
-    let upgrading_only = member(&format!("{ENSEMBLE}localSessionsUpgradingEnabled=true"), "1");
+    let upgrading_only = member(&without_client_ports("localSessionsUpgradingEnabled=true"), "1");
     assert_eq!(membership(&upgrading_only).local_sessions, LocalSessions::Never);
 
     let warnings = upgrading_only.warnings(&[]);
@@ -381,7 +386,7 @@ fn lines_that_contradict_each_other_are_refused() {
 
 #[test]
 fn risky_server_lists_cause_warnings() {
-    let warnings = member(&format!("{ENSEMBLE}server.300=z:1:2\npeerType=observer"), "1").warnings(&[]);
+    let warnings = member(&without_client_ports("server.300=z:1:2\npeerType=observer"), "1").warnings(&[]);
     let expected = [
         "zoo.cfg:9: server.300: has an id above 255: session ids may collide between members whose ids have the same \
          low byte",
@@ -392,6 +397,8 @@ fn risky_server_lists_cause_warnings() {
     assert_eq!(warnings, expected);
     let two_voters = "initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2";
     assert!(member(two_voters, "1").warnings(&[])[0].contains("tolerate no failure"));
+    let some_client_ports = member(ENSEMBLE, "1").warnings(&[]);
+    assert_only(&some_client_ports, "zoo.cfg:5: server.1: has no client port although");
 }
 
 /// Creates the directory of member 1 of four voters, with these further lines.
