@@ -45,6 +45,9 @@ impl Host {
         let zookeeper = Server::start(&Kind::ZooKeeper395, settings);
         create(&zookeeper, "/before");
         let ours = Server::prepare(&under_test(), Settings::new().logged());
+        // The harness writes this file only when it starts the server.
+        let text = format!("dataDir={}\nclientPort=1\n", ours.data_dir().display());
+        fs::write(ours.config_path(), text).expect("the test owns the directory");
         Host { zookeeper, log, ours }
     }
 

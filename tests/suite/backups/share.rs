@@ -10,16 +10,17 @@ use std::time::Duration;
 use support::command::{Finished, captured, run};
 use support::namespace::{Kind, Namespace};
 use support::needs;
+use support::server::{Server, Settings, free_address};
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
-use super::backup::{cli_on_backup, paths_below, start};
+use super::backup::{cli_on_backup, paths_below};
 use super::since::moment;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::binary;
 use crate::durability::saved::long_session;
-use crate::under_test;
+use crate::security::admin_access::SUPER_DIGEST;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -88,18 +89,25 @@ impl Drop for Share {
     }
 }
 
+/// Starts a server, and returns it with the options that let another user back it up.
+fn start() -> (Server, String) {
+    let admin = free_address();
+    let server = crate::start(Settings::new().admin_port(admin).line("superDigest", SUPER_DIGEST));
+    (server, format!("--server {admin} --auth digest:super:secret"))
+}
+
 /// Regression: `--since` set the time of its snapshot.
 #[test]
 #[ignore = "needs root"]
 fn past_states_are_fetched_to_a_share() {
     let share = Share::mount();
-    let (server, admin) = start(&under_test());
+    let (server, options) = start();
     let mut session = long_session(server.address());
     session.create("/a", b"then", PERSISTENT).expect("the server serves");
     let then = moment();
     session.create("/b", b"", PERSISTENT).expect("the server serves");
 
-    let fetched = share.ringkeeper(&format!("backup --since 1h --server {admin}"));
+    let fetched = share.ringkeeper(&format!("backup --since 1h {options}"));
     let warnings = fetched.expect_success("a backup").stderr;
     assert_eq!(warnings.matches("other users may be able to read").count(), 1);
     share.ringkeeper("verify").expect_success("verify");
@@ -117,9 +125,9 @@ fn past_states_are_fetched_to_a_share() {
 #[ignore = "needs root"]
 fn an_idle_server_is_backed_up_to_a_share_and_pruned() {
     let share = Share::mount();
-    let (server, admin) = start(&under_test());
+    let (server, options) = start();
     let mut session = long_session(server.address());
-    let words = format!("backup --snapshot-every 0s --keep 0s --server {admin}");
+    let words = format!("backup --snapshot-every 0s --keep 0s {options}");
     share.ringkeeper(&words).expect_success("the first backup");
     let idle = share.ringkeeper(&words).expect_success("a backup of the same state");
     assert_contains(&idle.stdout, "snapshot   zxid");
@@ -138,9 +146,9 @@ fn an_idle_server_is_backed_up_to_a_share_and_pruned() {
 #[ignore = "needs root"]
 fn a_backup_on_a_share_is_repaired() {
     let share = Share::mount();
-    let (server, admin) = start(&under_test());
+    let (server, options) = start();
     let _session = long_session(server.address());
-    let words = format!("backup --server {admin}");
+    let words = format!("backup {options}");
     share.ringkeeper(&words).expect_success("the first backup");
     fs::write(share.backups().join("manifest"), "damaged").expect("the test owns the directory");
 
