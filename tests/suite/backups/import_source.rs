@@ -289,6 +289,7 @@ fn an_export_to_the_old_directories_stops_nothing_until_zookeeper_writes() {
             .exists("/ours", NO_WATCH)
             .is_ok()
     );
+    host.zookeeper.kill();
     host.assert_serves("/ours");
 
     host.write_on_zookeeper("/later");
