@@ -11,10 +11,8 @@ use std::path::{Path, PathBuf};
 
 use codec::java_dir::VERSION_DIR;
 use ids::Zxid;
-use jiff::Timestamp;
 
 use crate::damage::DamagedFile;
-use crate::log_reader::LogReader;
 use crate::manifest::{self, LogRecord, Manifest, ManifestError, SnapshotRecord, TimelineRecord};
 use crate::timeline::{buffered, logs, snapshots, verify_snapshot};
 
@@ -227,19 +225,6 @@ impl TimelineFiles {
         let snapshots = self.snapshots.iter().map(|file| &file.path);
         let logs = self.logs.iter().map(|file| &file.path);
         snapshots.chain(logs)
-    }
-
-    /// Returns a time at which the server had reached the state of `snapshot`, in ms since 1970. Without a record, that
-    /// is the time of its last transaction, or of the next one in the log, or else the present. It is never too early.
-    pub(crate) fn taken_ms(&self, snapshot: &BackupFile<SnapshotRecord>) -> i64 {
-        if let Some(record) = snapshot.record {
-            return record.taken_ms;
-        }
-        let previous = Zxid::from_u64(snapshot.zxid.to_u64().saturating_sub(1));
-        match LogReader::after(self, previous).next_txn() {
-            Ok(Some(txn)) => txn.time,
-            Ok(None) | Err(_) => Timestamp::now().as_millisecond(),
-        }
     }
 
     /// Returns the zxid of the newest snapshot, or zero if there is none.

@@ -14,6 +14,7 @@ use tree::tree::TreeOptions;
 use crate::catalog::{Catalog, TimelineFiles};
 use crate::damage::DamagedFile;
 use crate::history::includes;
+use crate::log_reader::snapshot_state;
 use crate::point_in_time::FindError;
 use crate::replay::Replay;
 use crate::start::StartState;
@@ -75,7 +76,7 @@ fn search_timeline(
     let mut replay = Replay::load(listing, snapshot, TreeOptions { owners, digest: true })?;
     let has_path_at_start = replay.tree.get(path).is_some();
 
-    let start = StartState::at(listing, snapshot);
+    let start = snapshot_state(listing, snapshot);
     let mut tracker = Tracker::new(path, start, on_deletion);
     let replayed = replay.advance_with(Zxid::MAX, |tree, txn| tracker.on_txn(tree, txn));
     tracker.finish();

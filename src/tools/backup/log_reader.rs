@@ -12,11 +12,13 @@ use codec::java_dir::{LOG, VERSION_DIR};
 use codec::java_file::{FileError, LogFile};
 use codec::txn;
 use ids::Zxid;
+use jiff::Timestamp;
 use tree::txn::Txn;
 
 use crate::catalog::{BackupFile, TimelineFiles};
 use crate::damage::DamagedFile;
-use crate::manifest::{DAMAGED, LogRecord};
+use crate::manifest::{DAMAGED, LogRecord, SnapshotRecord};
+use crate::start::StartState;
 use crate::timeline::buffered;
 use crate::torn_write::{ExpectedLen, is_torn_write};
 
@@ -266,6 +268,31 @@ pub(crate) fn txn_at(listing: &TimelineFiles, zxid: Zxid) -> Option<Txn> {
     let previous = Zxid::from_u64(zxid.to_u64().checked_sub(1)?);
     let txn = LogReader::after(listing, previous).next_txn().ok()??;
     (txn.zxid == zxid).then_some(txn)
+}
+
+/// Returns the state in a snapshot of `listing`.
+pub(crate) fn snapshot_state(listing: &TimelineFiles, snapshot: &BackupFile<SnapshotRecord>) -> StartState {
+    let time_ms = match txn_at(listing, snapshot.zxid) {
+        Some(txn) => txn.time,
+        None => snapshot_taken_ms(listing, snapshot),
+    };
+    StartState {
+        zxid: snapshot.zxid,
+        time_ms,
+    }
+}
+
+/// Returns a time at which the server had reached the state of `snapshot`, in ms since 1970. Without a record, that is
+/// the time of its last transaction, or of the next one in the log, or else the present. It is never too early.
+pub(crate) fn snapshot_taken_ms(listing: &TimelineFiles, snapshot: &BackupFile<SnapshotRecord>) -> i64 {
+    if let Some(record) = snapshot.record {
+        return record.taken_ms;
+    }
+    let previous = Zxid::from_u64(snapshot.zxid.to_u64().saturating_sub(1));
+    match LogReader::after(listing, previous).next_txn() {
+        Ok(Some(txn)) => txn.time,
+        Ok(None) | Err(_) => Timestamp::now().as_millisecond(),
+    }
 }
 
 /// Returns the newest zxid of a timeline. Damage is not reported here, but when that state is read.

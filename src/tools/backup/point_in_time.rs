@@ -15,7 +15,7 @@ use time_format::dates::{TimeError, format_local, parse_time};
 use crate::catalog::{Catalog, TimelineFiles, read_consistently};
 use crate::damage::{DamagedFile, restore_command};
 use crate::history::have_same_txn;
-use crate::log_reader::{LogReader, end_of};
+use crate::log_reader::{LogReader, end_of, snapshot_taken_ms};
 
 /// Selects a state of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -273,7 +273,7 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
 /// Returns when a timeline's first snapshot was taken.
 fn taken_ms(timeline: &TimelineFiles) -> i64 {
     let first = timeline.snapshots.first();
-    first.map_or(timeline.begun_ms, |first| timeline.taken_ms(first))
+    first.map_or(timeline.begun_ms, |first| snapshot_taken_ms(timeline, first))
 }
 
 /// Returns the error for a point after the end of the timeline at `index`.
@@ -309,7 +309,7 @@ fn state_at(timeline: &TimelineFiles, time: i64) -> Result<Option<Zxid>, Damaged
 
     let mut reader = LogReader::at_file(timeline, first_log);
     // `upto` is the latest state that is known to precede `time`, and `known_until` is the time of its transaction.
-    let mut upto = (timeline.taken_ms(first) <= time).then_some(first.zxid);
+    let mut upto = (snapshot_taken_ms(timeline, first) <= time).then_some(first.zxid);
     let mut known_until = None;
     while let Some(txn) = reader.next_txn().map_err(|damage| advised(damage, upto))? {
         // Clocks can be set back. Stop at the first transaction after `time`, even if later ones have earlier

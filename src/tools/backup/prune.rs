@@ -10,6 +10,7 @@ use user_file::durable::sync_dir;
 
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 use crate::damage::invalid;
+use crate::log_reader::snapshot_taken_ms;
 use crate::manifest::Manifest;
 use crate::repair::check_last_state;
 use crate::timeline::clear_receiving;
@@ -128,7 +129,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 fn expired_files(listing: &TimelineFiles, horizon_ms: i64) -> Vec<PathBuf> {
     let is_base = |&index: &usize| {
         let snapshot = &listing.snapshots[index];
-        listing.taken_ms(snapshot) <= horizon_ms && snapshot.check().is_ok()
+        snapshot_taken_ms(listing, snapshot) <= horizon_ms && snapshot.check().is_ok()
     };
     // `base` is the snapshot that becomes the first. The current first snapshot needs no check, because choosing it
     // removes no other snapshot.

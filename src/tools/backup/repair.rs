@@ -16,7 +16,7 @@ use user_file::durable;
 
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 use crate::damage::{DamagedFile, invalid};
-use crate::log_reader::{LogPosition, LogReader, end_of, missing};
+use crate::log_reader::{LogPosition, LogReader, end_of, missing, snapshot_taken_ms};
 use crate::manifest::{self, DAMAGED, LogRecord, TimelineRecord};
 use crate::timeline::{RECEIVING, Timeline, buffered, entries};
 use crate::{history, private};
@@ -109,7 +109,7 @@ fn open_newest(root: &Path, newest: &mut TimelineFiles, found: &mut Vec<DamagedF
         let snapshot = newest.snapshots.last().expect("one is intact");
         let snapshot_ms = match snapshot.record {
             Some(record) => record.fetched_ms(),
-            None => newest.taken_ms(snapshot),
+            None => snapshot_taken_ms(newest, snapshot),
         };
         backup_end.timeline = Some(Timeline::open(&newest.dir, snapshot_ms)?);
         *newest = TimelineFiles::read(&newest.dir, newest.record.take()).map_err(invalid)?;
@@ -367,7 +367,7 @@ pub(crate) fn extended_record(listing: &TimelineFiles, open: Option<&Timeline>) 
         let fetched_ms = writer.map(Timeline::snapshot_ms);
         let mut measured = match snapshot.record {
             Some(known) => known,
-            None => snapshot.measure(fetched_ms.unwrap_or_else(|| listing.taken_ms(snapshot)))?,
+            None => snapshot.measure(fetched_ms.unwrap_or_else(|| snapshot_taken_ms(listing, snapshot)))?,
         };
         if fetched_ms.is_some_and(|time| time != measured.fetched_ms()) {
             measured.renewed_ms = fetched_ms;

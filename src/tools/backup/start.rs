@@ -5,10 +5,6 @@ use std::cmp::Reverse;
 use ids::Zxid;
 use jiff::Timestamp;
 
-use crate::catalog::{BackupFile, TimelineFiles};
-use crate::log_reader::txn_at;
-use crate::manifest::SnapshotRecord;
-
 /// The point from which a backup must have every state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Since {
@@ -46,15 +42,6 @@ impl StartState {
         StartState {
             zxid,
             time_ms: Timestamp::now().as_millisecond(),
-        }
-    }
-
-    /// Returns the state in a snapshot of `listing`.
-    pub(crate) fn at(listing: &TimelineFiles, snapshot: &BackupFile<SnapshotRecord>) -> StartState {
-        let time_ms = txn_at(listing, snapshot.zxid).map_or_else(|| listing.taken_ms(snapshot), |txn| txn.time);
-        StartState {
-            zxid: snapshot.zxid,
-            time_ms,
         }
     }
 }

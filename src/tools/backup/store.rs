@@ -16,7 +16,7 @@ use user_file::durable;
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 pub use crate::catalog::{TimelineDir, is_timeline, timelines};
 use crate::damage::{DamagedFile, invalid};
-use crate::log_reader::end_of;
+use crate::log_reader::{end_of, snapshot_state};
 use crate::manifest::{self, Manifest, TIMELINE_NAME};
 use crate::start::StartState;
 use crate::timeline::{Timeline, clear_receiving};
@@ -154,7 +154,7 @@ impl BackupStore {
         let Some(newest) = self.catalog()?.timelines.pop() else {
             return Ok(None);
         };
-        Ok(newest.snapshots.first().map(|first| StartState::at(&newest, first)))
+        Ok(newest.snapshots.first().map(|first| snapshot_state(&newest, first)))
     }
 
     /// Returns the backup directory.
