@@ -191,6 +191,7 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
     let not_simulated = [
         "src/service/data_dir/offline/hand_back",
         "src/service/data_dir/offline/running",
+        "src/service/data_dir/recovery/import_source",
         "src/service/data_dir/recovery/read_ahead",
         "src/tools/proxy/http",
         "src/tools/proxy/port_check",
