@@ -481,7 +481,12 @@ fn a_backup_is_private_whatever_the_umask() {
 /// The backup has no manifest, because an early build wrote it. `data` belongs to the server that was backed up.
 /// The backup has snapshots at 0x19, 0x70 and 0xba. Its logs start at 0x19, 0x5b and 0xaf, and the last ends at 0x105.
 pub(crate) fn unpack_saved_backup(dir: &Path) -> PathBuf {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/backups/381aade.tar.gz");
+    unpack_backup_of("381aade", dir)
+}
+
+/// Unpacks the archive that was saved with `version` into `dir`, and returns the path of its backup.
+pub(super) fn unpack_backup_of(version: &str, dir: &Path) -> PathBuf {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/testdata/backups/{version}.tar.gz"));
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--gzip", "--no-same-owner", "--file"])
         .arg(archive)

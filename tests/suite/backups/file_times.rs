@@ -11,7 +11,7 @@ use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
-use super::backup::{cli_on_backup, paths_below, restore_elsewhere, start, unpack_saved_backup};
+use super::backup::{cli_on_backup, paths_below, restore_elsewhere, start, unpack_backup_of, unpack_saved_backup};
 use super::since::moment;
 use crate::command_line::assertions::{assert_contains, assert_failed};
 use crate::command_line::commands::{ringkeeper, ringkeeper_line};
@@ -123,5 +123,21 @@ fn a_copy_of_a_backup_without_a_manifest_has_the_same_states() {
         assert_eq!(past.stdout, "two\n");
         let too_early = restore_elsewhere(&backups, "2026-12-25T20:00Z", "");
         assert_failed(&too_early, "before the start of the backup, which is 2026-12-2");
+    }
+}
+
+/// This backup has snapshots at 0x3 and 0x9, and its manifest has no `renewed_ms`.
+#[test]
+fn a_copy_of_a_released_backup_with_a_manifest_has_the_same_states() {
+    for time in wrong_times() {
+        let folder = TempDir::new().expect("a temporary directory can be made");
+        let backups = unpack_backup_of("4dfd6b06", folder.path());
+        set_times(&backups, time);
+
+        let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
+        assert_contains(&verified.stdout, "zxid 0x3 to 0xc\n");
+        let past = cli_on_backup(&backups, "get /step @2027-01-09T09:38:03Z");
+        assert_eq!(past.stdout, "two\n");
+        assert_eq!(cli_on_backup(&backups, "get /step").stdout, "four\n");
     }
 }
