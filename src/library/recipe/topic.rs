@@ -32,7 +32,7 @@ use crate::recovery::waiting;
 use crate::sequence::{catch_up, next_number};
 use bookmark::{Bookmark, SeenMessage};
 use offsets::{MESSAGE, Offsets, message_path};
-use pruning::{Trigger, prune};
+use pruning::{Trigger, make_room, prune};
 use retention::{AgeChange, RetentionChange};
 pub use retention::{RETAINED_DEFAULT, Retention};
 pub use subscription::Subscription;
@@ -182,8 +182,19 @@ impl Topic {
         Ok(())
     }
 
-    /// Stores this handle's retention, and repairs the sequence counter of a topic that was copied.
+    /// Prepares the topic for this handle's first message. If it has no room for that, deletes old messages first.
     async fn prepare(&mut self) -> Result<(), ClientError> {
+        match Box::pin(self.try_prepare()).await {
+            Err(error) if is_out_of_room(error.code()) => {
+                Box::pin(make_room(&self.client, &self.path, &self.messages_path(), self.change)).await?;
+                Box::pin(self.try_prepare()).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Stores this handle's retention, and repairs the sequence counter of a topic that was copied.
+    async fn try_prepare(&mut self) -> Result<(), ClientError> {
         let offsets = self.offsets().await?;
         let retention = self.change.store(&self.client, &self.path, offsets.count()).await?;
         self.retained_count = retention.count;
@@ -218,7 +229,8 @@ impl Topic {
                 }
                 // Old messages are otherwise deleted only after a publication, so a full topic would stay full.
                 Err(OnceError::Refused { code, .. }) if is_out_of_room(code) && !has_pruned => {
-                    Box::pin(prune(&self.client, &self.path, &self.messages_path(), Trigger::NONE)).await?;
+                    let no_change = RetentionChange::default();
+                    Box::pin(make_room(&self.client, &self.path, &self.messages_path(), no_change)).await?;
                     has_pruned = true;
                 }
                 // The messages before the rejected one must be published, so try fewer.

@@ -3,6 +3,7 @@
 
 mod batches;
 mod faults;
+mod full_topics;
 mod input;
 mod output;
 mod queues;
@@ -43,8 +44,12 @@ impl Scripts {
     }
 
     fn with(settings: Settings) -> Scripts {
+        Scripts::on(start(settings))
+    }
+
+    fn on(server: Server) -> Scripts {
         Scripts {
-            server: start(settings),
+            server,
             directory: tempfile::tempdir().expect("the disk has room"),
         }
     }

@@ -2,13 +2,14 @@
 //!
 //! Invariant: the oldest messages are deleted first. Other publishers may do the same concurrently.
 
-use client::internal::delete;
-use client::{Client, ClientError};
+use client::internal::{Attempts, delete};
+use client::{Client, ClientError, Code};
 use futures_lite::future;
 use proto::record::{DeleteRequest, Request};
 
 use super::offsets::{Offsets, message_path};
 use super::retention::{self, Retention, RetentionChange};
+use crate::contended::try_set;
 use crate::reads::NO_WATCH;
 use crate::search;
 
@@ -27,14 +28,6 @@ pub(super) struct Trigger {
     pub later_count: i64,
 }
 
-impl Trigger {
-    /// No new message. Only the number of messages is limited then, and not their age.
-    pub(super) const NONE: Trigger = Trigger {
-        offset: None,
-        later_count: 0,
-    };
-}
-
 /// Applies the policy of `topic` to its messages, which are the children of `parent`. Returns that policy.
 pub(super) async fn prune(
     client: &Client,
@@ -51,8 +44,59 @@ pub(super) async fn prune(
         oldest_ms = stat.map(|stat| stat.ctime.saturating_sub(age_ms));
     }
 
+    let count_max = i64::from(retention.count) + trigger.later_count;
+    delete_oldest(client, parent, offsets, count_max, oldest_ms).await?;
+    Ok(retention)
+}
+
+/// Applies the policy of `topic` after a write was refused for lack of room, when there is no new message. It includes
+/// `change`, because the refused write may be the one that stores it.
+pub(super) async fn make_room(
+    client: &Client,
+    topic: &str,
+    parent: &str,
+    change: RetentionChange,
+) -> Result<(), ClientError> {
+    let offsets = Offsets::read(client, topic, parent).await?;
+    let stored = retention::read(client, topic).await?;
+    let retention = change.apply(stored.unwrap_or_else(|| Retention::initial(offsets.count())));
+
+    let mut oldest_ms = None;
+    if let Some(age_ms) = retention.age_ms {
+        let now_ms = leader_time_ms(client, parent, offsets.next - 1).await?;
+        oldest_ms = now_ms.map(|now_ms| now_ms.saturating_sub(age_ms));
+    }
+    delete_oldest(client, parent, offsets, i64::from(retention.count), oldest_ms).await
+}
+
+/// Returns the time on the leader's clock, which is the `mtime` of `parent` after its data is written again unchanged.
+/// No limit refuses that write. The local clock is not used, because one that is fast would delete messages early.
+///
+/// A client without the write permission gets an earlier time, which is that of the message at `last_offset`.
+async fn leader_time_ms(client: &Client, parent: &str, last_offset: i64) -> Result<Option<i64>, ClientError> {
+    let Some(node) = client.get(parent, NO_WATCH).await? else {
+        return Ok(None);
+    };
+    let mut attempts = Attempts::default();
+    let written_last = match try_set(client, parent, &node.data, node.stat.version, &mut attempts).await {
+        Ok(()) => parent.to_owned(),
+        Err(error) if error.is(Code::NoAuth) => message_path(parent, last_offset),
+        Err(error) => return Err(error),
+    };
+    let stat = client.exists(&written_last, NO_WATCH).await?;
+    Ok(stat.map(|stat| stat.mtime))
+}
+
+/// Deletes the oldest messages, until at most `count_max` are left and none was published before `oldest_ms`.
+async fn delete_oldest(
+    client: &Client,
+    parent: &str,
+    offsets: Offsets,
+    count_max: i64,
+    oldest_ms: Option<i64>,
+) -> Result<(), ClientError> {
     // The oldest `excess` messages are deleted whatever their age.
-    let excess = offsets.count() - trigger.later_count - i64::from(retention.count);
+    let excess = offsets.count() - count_max;
     let mut excess = usize::try_from(excess).unwrap_or(0);
     let mut ascending = offsets.ascending();
     loop {
@@ -68,7 +112,7 @@ pub(super) async fn prune(
 
         delete_messages(client, &paths[..old_count]).await?;
         if old_count < BATCH_LEN_MAX {
-            return Ok(retention);
+            return Ok(());
         }
     }
 }

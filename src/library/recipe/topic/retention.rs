@@ -1,6 +1,7 @@
 //! The retention policy of a topic, which is stored as JSON in its child `retention`.
 //!
-//! Invariant: publishers delete messages only by the stored policy, and change only the limits that they were given.
+//! Invariant: publishers change only the limits that they were given. They delete messages only by the stored policy,
+//! or by one that they may store but have no room for.
 
 use client::internal::Attempts;
 use client::{Client, ClientError};
@@ -34,6 +35,15 @@ impl Default for Retention {
     }
 }
 
+impl Retention {
+    /// Returns the policy of a topic that has stored none. If it has messages, it was filled under an unknown policy,
+    /// so it may retain all of them.
+    pub(super) fn initial(message_count: i64) -> Retention {
+        let count = u32::try_from(message_count).unwrap_or(u32::MAX).max(RETAINED_DEFAULT);
+        Retention { count, age_ms: None }
+    }
+}
+
 /// The limits that a publisher replaces in the stored policy.
 #[derive(Clone, Copy, Default)]
 pub(super) struct RetentionChange {
@@ -62,8 +72,6 @@ impl RetentionChange {
     }
 
     /// Applies the change to the policy of `topic`, which has `message_count` messages, and returns the result.
-    ///
-    /// A topic that has messages but no policy was filled under an unknown one, so it may retain all of them.
     pub(crate) async fn store(
         self,
         client: &Client,
@@ -74,8 +82,7 @@ impl RetentionChange {
         let mut attempts = Attempts::default();
         loop {
             let Some(node) = client.get(&path, NO_WATCH).await? else {
-                let count = u32::try_from(message_count).unwrap_or(u32::MAX).max(RETAINED_DEFAULT);
-                let first = self.apply(Retention { count, age_ms: None });
+                let first = self.apply(Retention::initial(message_count));
                 let creator = creator_below(client, topic).await?;
                 try_create(&creator, &path, &encode(first), &mut attempts).await?;
                 continue;
@@ -90,7 +97,8 @@ impl RetentionChange {
         }
     }
 
-    fn apply(self, retention: Retention) -> Retention {
+    /// Returns `retention` with the limits of this change.
+    pub(super) fn apply(self, retention: Retention) -> Retention {
         Retention {
             count: self.count.unwrap_or(retention.count),
             age_ms: match self.age {

@@ -1,7 +1,6 @@
 //! Topics with missing messages, their retention, and copied topics.
 
 use support::client::Session;
-use support::server::Settings;
 
 use super::Scripts;
 use crate::command_line::exit_code;
@@ -58,20 +57,6 @@ fn the_retention_belongs_to_the_topic() {
     assert_eq!(
         scripts.assert_fails("$RK topic publish /t g", "not a retention policy"),
         ""
-    );
-}
-
-/// Regression: old messages were deleted only after a publication, which the quota refused.
-#[test]
-fn a_lower_retention_frees_a_topic_that_fills_its_quota() {
-    let scripts = Scripts::with(Settings::new().property("zookeeper.enforceQuota", true));
-    scripts.stdout("$RK cli create /t; $RK cli setquota -N 12 /t");
-    scripts.assert_fails("seq 20 | $RK topic publish /t --lines >/dev/null", "quota");
-
-    scripts.stdout("$RK topic publish /t --keep 1 last");
-    assert_eq!(
-        scripts.stdout("$RK topic subscribe /t --from first --timeout 0"),
-        "last\n"
     );
 }
 
