@@ -11,6 +11,7 @@ mod attempts;
 mod backoff;
 mod driver;
 mod events;
+mod identities;
 mod pending_reply;
 mod session;
 mod state_log;

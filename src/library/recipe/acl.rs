@@ -1,9 +1,14 @@
 //! Chooses the ACL of a recipe's new znodes: the one that the program has set on the client, or else that of the
 //! recipe's root. A missing root gets the ACL of its nearest ancestor, if that restricts who may create znodes.
+//! A copied ACL gains the permissions that its creator needs (`completion`). Where that cannot help, a recipe refuses
+//! to create a znode that would stay for ever (`removal`).
 //!
 //! The ACL is read for each operation, so a change also takes effect in a process that is already running.
 //!
 //! Invariant: a root that was found missing is created and read again, because another client may create it first.
+
+mod completion;
+pub(crate) mod removal;
 
 use client::internal::{decoded, owned_acl};
 use client::path::parent;
@@ -12,14 +17,17 @@ use proto::record::{GetAclRequest, GetAclResponse, Request};
 use tree::acl::perms;
 
 use crate::paths::or_root;
+use completion::Completer;
 
 /// Returns the handle with which to create znodes below `root`, or `None` if its ACL is needed and it does not exist.
 pub(crate) async fn inherit(client: &Client, root: &str) -> Result<Option<Client>, ClientError> {
     if client.chosen_acl().is_some() {
         return Ok(Some(client.clone()));
     }
-    let acl = read(client, root).await?;
-    acl.map(|acl| copy(client, root, acl)).transpose()
+    let Some(acl) = read(client, root).await? else {
+        return Ok(None);
+    };
+    copy(&mut Completer::new(client), root, acl).await.map(Some)
 }
 
 /// Returns the handle with which to create the missing znode `path` and its missing ancestors, or `None` if the
@@ -32,7 +40,7 @@ async fn protector_of(client: &Client, path: &str) -> Result<Option<Client>, Cli
     while !ancestor.is_empty() {
         ancestor = parent(ancestor);
         if let Some(acl) = read(client, ancestor).await? {
-            return protector(client, ancestor, acl);
+            return protector(&mut Completer::new(client), ancestor, acl).await;
         }
     }
     Ok(None)
@@ -48,13 +56,14 @@ pub(crate) async fn protectors_below(client: &Client, parents: &[String]) -> Res
     let requests: Vec<_> = requests.map(Request::GetAcl).collect();
     let replies = client.read_all(&requests, &paths).await;
 
+    let mut completer = Completer::new(client);
     let mut protectors = Vec::with_capacity(parents.len());
     for (path, reply) in parents.iter().zip(replies) {
         let found = match reply? {
             Some(reply) => {
                 let response: GetAclResponse<'_> = decoded(&reply.record, path)?;
                 let acl = response.acl.into_iter().map(owned_acl).collect();
-                protector(client, path, or_open(acl))?
+                protector(&mut completer, path, or_open(acl)).await?
             }
             None => protector_of(client, path).await?,
         };
@@ -83,8 +92,15 @@ pub(crate) async fn inherit_or_create(client: &Client, root: &str, mode: CreateM
     }
 }
 
-/// Returns the handle with which to create znodes below the persistent znode `root`.
+/// Returns the handle with which to create persistent znodes below the persistent znode `root`.
 pub(crate) async fn creator_below(client: &Client, root: &str) -> Result<Client, ClientError> {
+    let creator = inherit_or_create(client, root, CreateMode::Persistent).await?;
+    removal::check_inherited(client, root, &creator).await?;
+    Ok(creator)
+}
+
+/// Like [`creator_below`], for ephemeral znodes. The end of their session removes them, whatever the ACL is.
+pub(crate) async fn creator_of_ephemerals(client: &Client, root: &str) -> Result<Client, ClientError> {
     inherit_or_create(client, root, CreateMode::Persistent).await
 }
 
@@ -110,28 +126,39 @@ fn or_open(acl: Vec<Acl<'static>>) -> Vec<Acl<'static>> {
 }
 
 /// Returns the handle for the new descendants of `path`, or `None` if its `acl` does not protect them.
-fn protector(client: &Client, path: &str, acl: Vec<Acl<'static>>) -> Result<Option<Client>, ClientError> {
+async fn protector(
+    completer: &mut Completer<'_>,
+    path: &str,
+    acl: Vec<Acl<'static>>,
+) -> Result<Option<Client>, ClientError> {
     if lets_anyone_create(&acl) {
         return Ok(None);
     }
-    copy(client, path, acl).map(Some)
+    copy(completer, path, acl).await.map(Some)
 }
 
 /// Returns a handle that creates znodes with `acl`, which was read from `path`.
-fn copy(client: &Client, path: &str, acl: Vec<Acl<'static>>) -> Result<Client, ClientError> {
+async fn copy(completer: &mut Completer<'_>, path: &str, acl: Vec<Acl<'static>>) -> Result<Client, ClientError> {
     if acl.iter().any(is_masked) {
         let problem = "cannot copy its ACL to new znodes, because only clients with the admin permission may read its \
                        digests; pass the ACL with --acl, or as the client's default";
         return Err(ClientError::invalid_data(or_root(path), problem));
     }
-    Ok(client.with_acl(acl))
+    completer.creator_with(acl).await
 }
 
 fn lets_anyone_create(acl: &[Acl<'_>]) -> bool {
-    let is_anyone = |entry: &&Acl<'_>| entry.id == Acl::open().id;
-    acl.iter()
-        .filter(is_anyone)
-        .any(|entry| entry.perms & perms::CREATE != 0)
+    perms_of_anyone(acl) & perms::CREATE != 0
+}
+
+/// Returns the permissions that `acl` grants to every client.
+fn perms_of_anyone(acl: &[Acl<'_>]) -> i32 {
+    let entries = acl.iter().filter(|entry| is_anyone(entry));
+    entries.fold(0, |granted, entry| granted | entry.perms)
+}
+
+fn is_anyone(entry: &Acl<'_>) -> bool {
+    entry.id == Acl::open().id
 }
 
 /// Returns whether the server has replaced the hash in `entry`, as in `digest:amy:x`.

@@ -20,10 +20,13 @@
 //! connection, or an earlier group that is still leaving the same path.
 
 use client::internal::{Attempts, Failure, delete};
+use client::path::parent;
 use client::{Change, Client, ClientError, CreateMode, Events};
+use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;
 
+use crate::acl::removal::check_may_delete;
 use crate::acl::{creator_below, creator_of_root};
 use crate::ephemerals::{Cleanup, Ephemerals, random_uuid};
 use crate::paths::{child, validate};
@@ -37,10 +40,16 @@ const READY: &str = "ready";
 /// Closes a barrier.
 ///
 /// # Errors
-/// If the server rejects a request.
+/// If the server rejects a request, or this client could not open the barrier again. The latter is not checked if the
+/// client has a [default ACL](client::Config::default_acl).
 pub async fn close(client: &Client, path: &str) -> Result<(), ClientError> {
     validate(path)?;
-    let creator = creator_of_root(client, path).await?;
+    let check_acl = check_may_delete(client, parent(path));
+    let (creator, checked) = Box::pin(future::zip(creator_of_root(client, path), check_acl)).await;
+    let creator = creator?;
+    if checked.is_err() && client.exists(path, NO_WATCH).await?.is_none() {
+        return checked;
+    }
     creator.ensure(path, CreateMode::Persistent).await?;
     client.note_created(path);
     Ok(())
@@ -244,7 +253,8 @@ impl DoubleBarrier {
     ) -> Result<bool, ClientError> {
         let ready = self.ready_path();
         attempts.check_limit()?;
-        let creator = creator_below(&self.client, &self.path).await?;
+        let check_acl = check_may_delete(&self.client, &self.path);
+        let (creator, ()) = Box::pin(future::try_zip(creator_below(&self.client, &self.path), check_acl)).await?;
         let created = match creator.create(&ready, &[], CreateMode::Persistent).await {
             Ok((_, stat)) => stat.czxid,
             Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {

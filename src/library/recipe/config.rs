@@ -13,6 +13,7 @@ use client::{Client, ClientError, CreateMode, Znode};
 use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
 use tree::code::Code;
 
+use crate::acl::removal::check_inherited;
 use crate::acl::{creator_of_root, inherit, protectors_below};
 use crate::cache::{ROUNDS_MAX, Snapshot};
 use crate::paths::{child, or_root, validate, without_outer_slashes};
@@ -159,6 +160,7 @@ pub async fn write(
             let Some(creator) = inherit(client, root).await? else {
                 continue;
             };
+            check_inherited(client, root, &creator).await?;
             plan.choose_acls(&creator).await?;
         }
 

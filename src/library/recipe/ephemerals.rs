@@ -14,7 +14,7 @@ use client::{Client, ClientError, CreateMode, OpOutcome};
 use futures_lite::future;
 use tree::code::Code;
 
-use crate::acl::{creator_below, inherit_or_create, transient_parent_mode};
+use crate::acl::{creator_of_ephemerals, inherit_or_create, transient_parent_mode};
 use crate::paths::{child, or_root, validate};
 use crate::reads::NO_WATCH;
 
@@ -156,7 +156,7 @@ impl Ephemerals {
         };
         let mut attempts = Attempts::default();
         while client.connected().await? == session {
-            let creator = creator_below(client, dir).await?;
+            let creator = creator_of_ephemerals(client, dir).await?;
             let ops = prefixes
                 .iter()
                 .map(|prefix| creator.create_op(prefix.as_str(), data, CreateMode::EphemeralSequential));
@@ -258,7 +258,7 @@ impl Ephemerals {
         };
         let mut attempts = Attempts::default();
         while client.connected().await? == session {
-            let creator = creator_below(client, parent(path)).await?;
+            let creator = creator_of_ephemerals(client, parent(path)).await?;
             let bound = creator.bound_to(session);
             match bound.create(path, data.as_bytes(), CreateMode::Ephemeral).await {
                 Ok((_, stat)) => return Ok(Some(ephemerals(stat.czxid))),

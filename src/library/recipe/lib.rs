@@ -2,7 +2,7 @@
 //! both.
 //!
 //! A recipe's new znodes get the ACL of the znode at its path, unless the client has a
-//! [default ACL](client::Config::default_acl).
+//! [default ACL](client::Config::default_acl). The client's own entry gains the permissions that it lacks to use them.
 //!
 //! A recipe runs on a [`client::Client`], and fails with a [`client::ClientError`]. [`Cache`], [`Election`] and
 //! [`Registration`] run in the background, and recover from outages by themselves. This example uses a [`Lock`]:

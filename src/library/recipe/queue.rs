@@ -17,6 +17,7 @@ use ids::Millis;
 use tree::code::Code;
 
 use crate::acl::creator_below;
+use crate::acl::removal::check_any_may_delete;
 use crate::ephemerals::{Ephemerals, Ownership, sequence_number};
 use crate::once::{ExactlyOnce, OnceError};
 use crate::paths::{child, or_root};
@@ -159,15 +160,17 @@ impl Queue {
         }
     }
 
-    /// Fails if `count` more items do not fit below `entries`. It reads the length only once this producer has used up
-    /// its part of the free space.
+    /// Fails if `count` more items do not fit below `entries`, or no consumer could remove them. It checks that only
+    /// once this producer has used up its part of the free space.
     async fn reserve(&mut self, entries: &str, count: usize) -> Result<(), ClientError> {
         self.until_length_check = self.until_length_check.saturating_sub(count);
         if self.until_length_check > 0 {
             return Ok(());
         }
 
-        let stat = self.client.exists(entries, NO_WATCH).await?;
+        let read_stat = self.client.exists(entries, NO_WATCH);
+        let check_acl = check_any_may_delete(&self.client, entries);
+        let (stat, ()) = Box::pin(future::try_zip(read_stat, check_acl)).await?;
         let len = stat.unwrap_or_default().num_children;
         if len as usize + count > ITEMS_MAX as usize {
             let problem = format!("the queue is full: it has {len} items, and the limit is {ITEMS_MAX}");

@@ -6,6 +6,7 @@ mod faults;
 mod full_topics;
 mod input;
 mod output;
+mod permissions;
 mod queues;
 mod round_trips;
 mod services;

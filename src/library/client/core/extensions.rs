@@ -33,7 +33,7 @@ impl Core {
     }
 
     /// Returns whether the last handshake was answered by Ringkeeper or ZooKeeper.
-    fn is_server_known(&self) -> bool {
+    pub(crate) fn is_server_known(&self) -> bool {
         self.established.is_some_and(|session| {
             let is_computed = session.password == password::computed(SessionId::new(session.id));
             is_computed || session.password.starts_with(&SECRET_PREFIX)

@@ -66,6 +66,8 @@ pub(super) struct Session {
     pub listeners: BTreeMap<u64, Listener>,
     /// The ACL that the program has chosen for new znodes.
     pub default_acl: Option<Vec<Acl<'static>>>,
+    /// Whether a server has rejected `whoAmI`.
+    pub lacks_who_am_i: bool,
     /// The first znode that was created, not counting parents.
     pub first_created: Option<Box<str>>,
     pub random: SmallRng,
@@ -130,6 +132,7 @@ impl Shared {
             alarm: None,
             listeners: BTreeMap::new(),
             default_acl: None,
+            lacks_who_am_i: false,
             first_created: None,
             random: SmallRng::seed_from_u64(seed),
             injected_bug: None,
