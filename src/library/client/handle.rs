@@ -255,6 +255,11 @@ impl Client {
         }
     }
 
+    /// Returns a handle whose paths are absolute, and the absolute path of this handle's root.
+    pub fn split_chroot(&self) -> (Client, String) {
+        (self.without_chroot(), self.chroot.absolute("/").to_string())
+    }
+
     /// Returns a handle whose paths are absolute.
     pub(crate) fn without_chroot(&self) -> Client {
         Client {

@@ -36,11 +36,29 @@ async fn protector_of(client: &Client, path: &str) -> Result<Option<Client>, Cli
     if client.chosen_acl().is_some() {
         return Ok(Some(client.clone()));
     }
+    let mut completer = Completer::new(client);
+    if let Some((ancestor, acl)) = nearest_ancestor(client, path).await? {
+        return protector(&mut completer, ancestor, acl).await;
+    }
+
+    // The chroot is missing too, and is created together with `path`.
+    let (outer_client, chroot) = client.split_chroot();
+    match nearest_ancestor(&outer_client, &chroot).await? {
+        Some((ancestor, acl)) => protector(&mut completer, ancestor, acl).await,
+        None => Ok(None),
+    }
+}
+
+/// Returns the path and the ACL of the nearest existing ancestor of `path`, within the client's chroot.
+async fn nearest_ancestor<'p>(
+    client: &Client,
+    path: &'p str,
+) -> Result<Option<(&'p str, Vec<Acl<'static>>)>, ClientError> {
     let mut ancestor = path;
     while !ancestor.is_empty() {
         ancestor = parent(ancestor);
         if let Some(acl) = read(client, ancestor).await? {
-            return protector(&mut Completer::new(client), ancestor, acl).await;
+            return Ok(Some((ancestor, acl)));
         }
     }
     Ok(None)

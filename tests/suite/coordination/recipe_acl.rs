@@ -151,6 +151,22 @@ fn a_new_root_gets_the_acl_of_a_protected_ancestor() {
     as_stranger(&server, "lock /shared/jobs/l -- true").expect_success("lock");
 }
 
+/// Regression: the search for an ancestor ended at the chroot, which was then created with the open ACL.
+#[test]
+fn a_new_chroot_gets_the_acl_of_a_protected_ancestor() {
+    let server = start(Settings::new());
+    as_amy(&server, &format!("barrier close /p {ACL}")).expect_success("close");
+    let others = ["lock /l -- true", "group join /g -- true"];
+    for (index, words) in WRITING_COMMANDS.iter().chain(&others).enumerate() {
+        let connect = format!("{}/p/{index}/app", server.connect_string());
+        let mut command = command(&server, words);
+        command.env("RINGKEEPER_CONNECT", connect).env("RINGKEEPER_AUTH", AMY);
+        run(&mut command, LIMIT).expect_success(words);
+    }
+    let protected = assert_protected(&mut Session::open(server.address()), "/p");
+    assert!(protected > 30, "only {protected} znodes were checked");
+}
+
 /// Regression: only the root's ACL was copied, which was open.
 #[test]
 fn a_setting_in_a_protected_subtree_gets_its_acl() {
