@@ -124,6 +124,6 @@ fn taking_a_session_back_is_found() {
 
 #[test]
 fn a_replayed_create2_without_its_stat_is_found() {
-    let known_seed = 1;
+    let known_seed = 26;
     assert_is_found(ProxyBug::LosesStats, Profile::Rolling, known_seed, &["results"]);
 }
