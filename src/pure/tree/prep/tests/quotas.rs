@@ -193,7 +193,7 @@ fn odd_quota_nodes_do_no_harm() {
 fn the_target_of_a_quota_includes_prepared_changes() {
     let mut server = Server::new();
     server.create_all(&["/zookeeper/quota/a"]);
-    let unreadable = crate::fixture::acl_entry(crate::acl::perms::CREATE, "world", "anyone");
+    let unreadable = acl_entry(perms::CREATE, "world", "anyone");
     let protect = server.prepare(&create_acl("/a", &[unreadable]));
     let limit = server.prepare(&create("/zookeeper/quota/a/zookeeper_limits"));
 
@@ -208,11 +208,11 @@ fn the_target_of_a_quota_does_not_change_in_a_view() {
     server.ok(&create("/a"));
     set_quota(&mut server, "/a/b/c", "count=1");
     let stats = "/zookeeper/quota/a/b/c/zookeeper_stats";
-    let mut scopes = alloc::vec::Vec::new();
+    let mut scopes = Vec::new();
     server.tree.add_read_scopes(stats, &mut scopes);
     let view = server.tree.open_view(&scopes);
 
-    let unreadable = crate::fixture::acl_entry(crate::acl::perms::CREATE, "world", "anyone");
+    let unreadable = acl_entry(perms::CREATE, "world", "anyone");
     for request in [
         set_acl("/a", &[unreadable], ANY_VERSION),
         create_acl("/a/b", &[unreadable]),
