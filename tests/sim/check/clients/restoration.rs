@@ -242,7 +242,7 @@ impl<'a> Restoration<'a> {
     }
 
     fn outcome_of(&self, trigger: &Trigger) -> Outcome {
-        if !trigger.is_visible(&self.rights) {
+        if !trigger.is_visible(self.rights) {
             return Outcome::Ended;
         }
         Outcome::Reported(Event {

@@ -28,7 +28,7 @@ fn assert_scrolled_to(browser: &mut Browser, section: &str) {
         )"
     ));
     assert!(
-        distance.as_f64().unwrap().abs() < 2.0,
+        distance.as_f64().expect("it is a number").abs() < 2.0,
         "{section} is {distance} px away"
     );
 }
