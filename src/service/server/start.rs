@@ -182,6 +182,7 @@ fn claim_data(config: &Config) -> Result<(Vec<DirLock>, Option<ZooKeeperWatch>),
     recovery::refuse_foreign_data(config, &paths)?;
     recovery::import_source::refuse_later_writes(config)?;
     let locks = recovery::lock(&paths, config)?;
+    recovery::import_source::forget_export(config);
     let watch = ZooKeeperWatch::begin(config)?;
     if verifies_tickets(config) {
         sasl::gssapi::reserve(&config::kerberos::replay_cache(&config.local.data_dir));

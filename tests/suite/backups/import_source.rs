@@ -296,3 +296,37 @@ fn an_export_to_the_old_directories_stops_nothing_until_zookeeper_writes() {
     paste(&host.assert_refuses(), "stop it, and run: ", '\n');
     host.assert_serves("/later");
 }
+
+/// Returns a host whose ZooKeeper is stopped, and has an export of our server with `/ours` as its only directory.
+fn exported() -> Host {
+    let mut host = Host::new();
+    host.zookeeper.kill();
+    host.zookeeper = Server::prepare(&Kind::ZooKeeper395, Settings::new());
+    host.ours.restart();
+    create(&host.ours, "/ours");
+    host.ours.terminate();
+    host.export(&host.zookeeper.data_dir());
+    host
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn a_write_to_an_export_stops_the_next_start() {
+    let mut host = exported();
+    host.write_on_zookeeper("/later");
+
+    host.ours.try_restart().expect_err("it lacks ZooKeeper's write");
+    let refused = ringkeeper(&["check-config"], Some(&host.ours.config_path()));
+    assert_exit(&refused, exit_code::DATA_DIRECTORY, "since the export");
+    paste(&refused.stderr, "stop it, and run: ", '\n');
+    host.assert_serves("/later");
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn an_export_is_a_copy_once_our_server_has_started_again() {
+    let mut host = exported();
+    host.assert_serves("/ours");
+    host.write_on_zookeeper("/later");
+    host.assert_serves("/ours");
+}

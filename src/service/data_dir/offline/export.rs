@@ -31,6 +31,7 @@ use super::owner::as_caller;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::epochs::{self, EpochRecord};
 use crate::recovery::generation::tree_options;
+use crate::recovery::import_source::ImportSource;
 use crate::recovery::read_ahead::LoadThreads;
 use crate::recovery::zookeeper_files::EXPORT_MARKER;
 use crate::recovery::{Recovery, check_directories, dir_check, load, lock, recover, strategy};
@@ -83,12 +84,22 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
     });
     let snapshot = written
         .map_err(|error| RunError::DataDirectory(format!("cannot write to {}: {error}", dir.display()).into()))?;
+    record_target(config, dir, tree.last_zxid());
 
     Ok(Exported {
         snapshot,
         last: tree.last_zxid(),
         nodes: tree.node_count(),
     })
+}
+
+/// Lets the next start notice writes that ZooKeeper makes in `dir`. An export also succeeds without that, because it may
+/// be the way off a full disk.
+fn record_target(config: &Config, dir: &Path, last: Zxid) {
+    let target = as_caller(|| ImportSource::observe(config, dir, dir));
+    if let Err(error) = target.and_then(|target| target.save_as_export(config, last)) {
+        tracing::warn!("cannot record the export, so this server will not notice ZooKeeper's writes to it: {error}");
+    }
 }
 
 /// Loads the data as a start would, but creates no log for an import that has never been started. There may be no room

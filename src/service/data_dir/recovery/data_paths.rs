@@ -10,6 +10,7 @@
 //! <base>/within-data-limit          exists if the data has been under ringkeeper.dataMemoryMb=auto
 //! <base>/zookeeper-files            ZooKeeper's files as they were at an import or export in the same directories
 //! <base>/imported-from              the directories of an import, and ZooKeeper's files there at that time
+//! <base>/exported-to                the same for an export, until the next start
 //! <base>/exported                   exists from a migration in either direction until the server serves again
 //! <log base>/owner                  location of the data, if the two bases differ
 //! <base>/snapshots <log base>/log   generation 0

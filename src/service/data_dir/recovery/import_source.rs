@@ -1,7 +1,10 @@
 //! Notices at startup that ZooKeeper has written again in the directories from which our data was imported, if those
 //! are not the server's own. `zookeeper_files` covers shared directories.
 //!
-//! The import leaves this record:
+//! The target of an export is checked in the same way, but only until the next start. Once our server has continued,
+//! the export is a copy.
+//!
+//! An import or an export leaves this record:
 //!
 //! ```text
 //! dataDir <path>
@@ -35,36 +38,80 @@ use super::advice::DirAdvice;
 use super::data_paths::{DataPaths, is_same_dir};
 use super::zookeeper_files::{EXPORT_MARKER, Record, ZooKeeperFiles, if_exists, write_durably};
 
-const RECORD: &str = "imported-from";
 /// How long a start waits for the directories, which may be on a file server that no longer exists.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Fails if ZooKeeper has written in the directories of the import. Changes nothing.
+/// How our data and ZooKeeper's came to be the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Transfer {
+    Import,
+    Export,
+}
+
+impl Transfer {
+    fn record_name(self) -> &'static str {
+        match self {
+            Transfer::Import => "imported-from",
+            Transfer::Export => "exported-to",
+        }
+    }
+
+    fn record(self, config: &Config) -> PathBuf {
+        DataPaths::new(config).base.join(self.record_name())
+    }
+
+    /// Completes a message after "since".
+    fn event(self) -> &'static str {
+        match self {
+            Transfer::Import => "its data was imported",
+            Transfer::Export => "the export",
+        }
+    }
+}
+
+/// Writes that ZooKeeper has made since a transfer.
+struct LaterWrites {
+    transfer: Transfer,
+    source: ImportSource,
+    description: String,
+}
+
+/// Fails if ZooKeeper has written in the directories of the import or of an export. Changes nothing.
 ///
 /// # Errors
 /// A message with the ways to continue.
 pub fn refuse_later_writes(config: &Config) -> Result<(), RunError> {
-    let Some((source, writes)) = find_later_writes(config) else {
+    let Some(writes) = find_later_writes(config) else {
         return Ok(());
     };
+    let source = &writes.source;
     let paths = &DataPaths::new(config);
     let advice = DirAdvice { config, paths };
     let import = format!("import {} --log {}", quoted(&source.data_dir), quoted(&source.log_dir));
     let text = format!(
-        "{writes}. Choose one side; the files of the other are kept, but its writes are not served. To keep \
-         Ringkeeper's data, or if that ZooKeeper is now a separate service, run `rm {}`. To import ZooKeeper's data \
-         again, stop it, and run: {} && {}",
-        quoted(paths.base.join(RECORD)),
+        "{}. Choose one side, the same on all members; the files of the other are kept, but its writes are not \
+         served. To keep Ringkeeper's data, or if that ZooKeeper is now a separate service, run `rm {}`. To import \
+         ZooKeeper's data again, stop it, and run: {} && {}",
+        writes.description,
+        quoted(writes.transfer.record(config)),
         advice.move_data_aside(),
         advice.command(&import)
     );
     Err(RunError::DataDirectory(text.into()))
 }
 
-/// Logs a warning if ZooKeeper has written in the directories of the import.
+/// Logs a warning if ZooKeeper has written in the directories of the import or of an export.
 pub fn warn_of_later_writes(config: &Config) {
-    if let Some((_, writes)) = find_later_writes(config) {
-        tracing::warn!("{writes}");
+    if let Some(writes) = find_later_writes(config) {
+        tracing::warn!("{}", writes.description);
+    }
+}
+
+/// Ends the check of an export's directory, because the server starts. Its directories must be locked.
+pub fn forget_export(config: &Config) {
+    let record = Transfer::Export.record(config);
+    if let Err(error) = if_exists(fs::remove_file(&record)) {
+        tracing::warn!("cannot remove {}: {error}", record.display());
     }
 }
 
@@ -98,16 +145,22 @@ impl ImportSource {
     /// Writes the record into `base`, which will become our directory. The import ends with `last`.
     pub(crate) fn save(self, config: &Config, base: &Path, last: Zxid) -> io::Result<()> {
         let source = ImportSource { last, ..self };
-        write_durably(&base.join(RECORD), &source.to_string())?;
+        write_durably(&base.join(Transfer::Import.record_name()), &source.to_string())?;
         if !source.is_shared(config) {
             tracing::info!(
                 "the server will refuse to start if ZooKeeper writes in {} again. If that ZooKeeper continues as a \
                  separate service, run: rm {}",
                 source.log_dir.display(),
-                quoted(DataPaths::new(config).base.join(RECORD))
+                quoted(Transfer::Import.record(config))
             );
         }
         Ok(())
+    }
+
+    /// Writes the record of an export that ends with `last`.
+    pub(crate) fn save_as_export(self, config: &Config, last: Zxid) -> io::Result<()> {
+        let target = ImportSource { last, ..self };
+        write_durably(&Transfer::Export.record(config), &target.to_string())
     }
 
     fn parse(text: &str) -> Option<ImportSource> {
@@ -135,8 +188,8 @@ impl ImportSource {
         is_same_dir(&version_dir(&self.log_dir), &ZooKeeperFiles::new(config).log_dir)
     }
 
-    /// Describes the writes that ZooKeeper has made since the import, if there are any.
-    fn later_writes(&self, config: &Config) -> Result<Option<String>, FileError> {
+    /// Describes the writes that ZooKeeper has made since `transfer`, if there are any.
+    fn later_writes(&self, config: &Config, transfer: Transfer) -> Result<Option<String>, FileError> {
         if self.is_shared(config) {
             return Ok(None);
         }
@@ -144,8 +197,9 @@ impl ImportSource {
         for (path, offset_bytes) in files.logs_beyond(&self.files)? {
             if has_write(&path, offset_bytes)? {
                 return Ok(Some(format!(
-                    "ZooKeeper has written to {} since its data was imported, and Ringkeeper's data lacks those writes",
-                    path.display()
+                    "ZooKeeper has written to {} since {}, and Ringkeeper's data lacks those writes",
+                    path.display(),
+                    transfer.event()
                 )));
             }
         }
@@ -154,9 +208,10 @@ impl ImportSource {
             return Ok(None);
         }
         Ok(Some(format!(
-            "ZooKeeper has run in {} since its data was imported, and has purged log files that may have had writes \
+            "ZooKeeper has run in {} since {}, and has purged log files that may have had writes \
              which Ringkeeper's data lacks",
-            self.data_dir.display()
+            self.data_dir.display(),
+            transfer.event()
         )))
     }
 
@@ -183,15 +238,21 @@ impl fmt::Display for ImportSource {
     }
 }
 
-/// Returns the source of the import with a description of its later writes. Logs a warning if they cannot be checked.
-fn find_later_writes(config: &Config) -> Option<(ImportSource, String)> {
-    let record = DataPaths::new(config).base.join(RECORD);
+/// Returns ZooKeeper's writes since the last export, or else since the import.
+fn find_later_writes(config: &Config) -> Option<LaterWrites> {
+    writes_since(config, Transfer::Export).or_else(|| writes_since(config, Transfer::Import))
+}
+
+/// Returns ZooKeeper's writes since `transfer`. Logs a warning if they cannot be checked.
+fn writes_since(config: &Config, transfer: Transfer) -> Option<LaterWrites> {
+    let record = transfer.record(config);
     if !record.exists() {
         return None;
     }
-    check_in_time(config, &record).unwrap_or_else(|error| {
+    check_in_time(config, transfer).unwrap_or_else(|error| {
         tracing::warn!(
-            "cannot check whether ZooKeeper has written since the import: {error}. To end this check, run: rm {}",
+            "cannot check whether ZooKeeper has written since {}: {error}. To end this check, run: rm {}",
+            transfer.event(),
             quoted(&record)
         );
         None
@@ -199,8 +260,8 @@ fn find_later_writes(config: &Config) -> Option<(ImportSource, String)> {
 }
 
 /// Reads the record, and checks its directories for at most [`CHECK_TIME_MAX`].
-fn check_in_time(config: &Config, record: &Path) -> io::Result<Option<(ImportSource, String)>> {
-    let text = fs::read_to_string(record)?;
+fn check_in_time(config: &Config, transfer: Transfer) -> io::Result<Option<LaterWrites>> {
+    let text = fs::read_to_string(transfer.record(config))?;
     let source = ImportSource::parse(&text).ok_or_else(|| io::Error::other("its record is damaged"))?;
 
     let (sender, receiver) = mpsc::channel();
@@ -209,10 +270,17 @@ fn check_in_time(config: &Config, record: &Path) -> io::Result<Option<(ImportSou
     // The thread is not joined, because it may wait for ever.
     thread::Builder::new()
         .name("import-source".to_owned())
-        .spawn(move || _ = sender.send(thread_source.later_writes(&thread_config)))?;
+        .spawn(move || _ = sender.send(thread_source.later_writes(&thread_config, transfer)))?;
 
     let problem = match receiver.recv_timeout(CHECK_TIME_MAX) {
-        Ok(Ok(writes)) => return Ok(writes.map(|writes| (source, writes))),
+        Ok(Ok(None)) => return Ok(None),
+        Ok(Ok(Some(description))) => {
+            return Ok(Some(LaterWrites {
+                transfer,
+                source,
+                description,
+            }));
+        }
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("it was not read within {} s", CHECK_TIME_MAX.as_secs()),
     };
