@@ -36,29 +36,31 @@ async fn protector_of(client: &Client, path: &str) -> Result<Option<Client>, Cli
     if client.chosen_acl().is_some() {
         return Ok(Some(client.clone()));
     }
-    let mut completer = Completer::new(client);
-    if let Some((ancestor, acl)) = nearest_ancestor(client, path).await? {
-        return protector(&mut completer, ancestor, acl).await;
-    }
-
-    // The chroot is missing too, and is created together with `path`.
-    let (outer_client, chroot) = client.split_chroot();
-    match nearest_ancestor(&outer_client, &chroot).await? {
-        Some((ancestor, acl)) => protector(&mut completer, ancestor, acl).await,
+    match nearest_ancestor(client, path).await? {
+        Some((ancestor, acl)) => protector(&mut Completer::new(client), &ancestor, acl).await,
         None => Ok(None),
     }
 }
 
-/// Returns the path and the ACL of the nearest existing ancestor of `path`, within the client's chroot.
-async fn nearest_ancestor<'p>(
+/// Returns the path and the ACL of the nearest existing ancestor of `path`.
+async fn nearest_ancestor(client: &Client, path: &str) -> Result<Option<(String, Vec<Acl<'static>>)>, ClientError> {
+    if let Some(found) = nearest_within_chroot(client, path).await? {
+        return Ok(Some(found));
+    }
+    // The chroot is missing too, and is created together with `path`.
+    let (outer_client, chroot) = client.split_chroot();
+    nearest_within_chroot(&outer_client, &chroot).await
+}
+
+async fn nearest_within_chroot(
     client: &Client,
-    path: &'p str,
-) -> Result<Option<(&'p str, Vec<Acl<'static>>)>, ClientError> {
+    path: &str,
+) -> Result<Option<(String, Vec<Acl<'static>>)>, ClientError> {
     let mut ancestor = path;
     while !ancestor.is_empty() {
         ancestor = parent(ancestor);
         if let Some(acl) = read(client, ancestor).await? {
-            return Ok(Some((ancestor, acl)));
+            return Ok(Some((ancestor.to_owned(), acl)));
         }
     }
     Ok(None)
@@ -91,12 +93,38 @@ pub(crate) async fn protectors_below(client: &Client, parents: &[String]) -> Res
 }
 
 /// Returns the handle with which to create the missing root of a recipe.
+pub(crate) async fn creator_of_root(client: &Client, root: &str) -> Result<Client, ClientError> {
+    let protector = protector_of(client, root).await?;
+    Ok(protector.unwrap_or_else(|| client.clone()))
+}
+
+/// Returns the handle with which to create `path` and its missing ancestors, as the parents of a command's target.
+///
+/// They inherit like the root of a recipe, and also from an ancestor in which every client may create, but not delete.
+/// A recipe's root is open there, because its users delete each other's znodes. Parents are open only if their creator
+/// has no identity with which it alone could remove their children.
 ///
 /// # Errors
 /// If the ACL of the nearest ancestor cannot be read or copied.
-pub async fn creator_of_root(client: &Client, root: &str) -> Result<Client, ClientError> {
-    let protector = protector_of(client, root).await?;
-    Ok(protector.unwrap_or_else(|| client.clone()))
+pub async fn creator_of_parents(client: &Client, path: &str) -> Result<Client, ClientError> {
+    if client.chosen_acl().is_some() {
+        return Ok(client.clone());
+    }
+    let Some((ancestor, mut acl)) = nearest_ancestor(client, path).await? else {
+        return Ok(client.clone());
+    };
+    let mut completer = Completer::new(client);
+    if !lets_anyone_create(&acl) {
+        return copy(&mut completer, &ancestor, acl).await;
+    }
+    if perms_of_anyone(&acl) & perms::DELETE != 0 {
+        return Ok(client.clone());
+    }
+
+    acl.retain(|entry| !is_masked(entry));
+    let creator = completer.creator_with(acl).await?;
+    let may_remove = completer.may_delete(&creator.default_acl());
+    Ok(if may_remove { creator } else { client.clone() })
 }
 
 /// Like [`inherit`], but creates a missing `root` and its ancestors with `mode`.

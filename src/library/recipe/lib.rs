@@ -44,7 +44,7 @@ pub mod topic;
 pub mod view;
 
 #[doc(hidden)]
-pub use acl::creator_of_root;
+pub use acl::creator_of_parents;
 pub use cache::Cache;
 pub use client;
 pub use election::Election;

@@ -1,7 +1,7 @@
 //! Creates the missing parents of a command's target.
 //!
 //! The permission to delete a znode comes from its parent, so an open parent below a protected znode would let any
-//! client replace the target. Parents therefore get their ACL by the same rule as the root of a recipe.
+//! client replace the target. Parents therefore inherit their ACL, as the root of a recipe does.
 //!
 //! No ACL is read unless a parent is missing, so a user who may not read it can still write below existing parents.
 
@@ -74,7 +74,7 @@ pub(crate) async fn creator_of(client: &Client, path: &str) -> Result<Client, Cl
          permission if it has digests. Authenticate as a user who has that, or first create each missing parent \
          with an ACL"
     );
-    let found = Box::pin(recipe::creator_of_root(client, path)).await;
+    let found = Box::pin(recipe::creator_of_parents(client, path)).await;
     found.map_err(|error| {
         if error.is(Code::NoAuth) || error.as_invalid_data().is_some() {
             CliError::refused(Code::NoAuth.to_i32(), path).followed_by(&advice)

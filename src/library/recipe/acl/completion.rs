@@ -60,6 +60,20 @@ impl<'a> Completer<'a> {
         }
         Ok(self.client.with_acl(acl))
     }
+
+    /// Returns whether the client is known to have the delete permission in an `acl` that this has completed.
+    pub(super) fn may_delete(&self, acl: &[Acl<'_>]) -> bool {
+        let Identities::Known(identities) = &self.identities else {
+            return false;
+        };
+        let is_own = |entry: &Acl<'_>| scheme_of(entry) == "auth" || applies_to(entry, identities);
+        let grants_delete = |entry: &Acl<'_>| entry.perms & perms::DELETE != 0 && is_own(entry);
+        is_super(identities) || acl.iter().any(grants_delete)
+    }
+}
+
+fn is_super(identities: &[Identity]) -> bool {
+    identities.iter().any(|identity| &*identity.scheme == "super")
 }
 
 /// Grants a client with these `identities` what it lacks.
@@ -67,8 +81,7 @@ fn complete(acl: &mut Vec<Acl<'static>>, identities: &[Identity]) {
     let own_entries = acl.iter().filter(|entry| applies_to(entry, identities));
     let granted = own_entries.fold(0, |granted, entry| granted | entry.perms);
     let missing = NEEDED & !granted;
-    let is_super = identities.iter().any(|identity| &*identity.scheme == "super");
-    if missing == 0 || is_super {
+    if missing == 0 || is_super(identities) {
         return;
     }
 

@@ -55,11 +55,37 @@ fn missing_parents_below_a_protected_znode_get_its_acl() {
 }
 
 #[test]
-fn missing_parents_are_open_where_every_client_may_create() {
+fn missing_parents_are_open_where_every_client_may_create_and_delete() {
     let server = start(Settings::new());
-    as_bob(&server, "create /shared x world:anyone:cr");
+    as_bob(&server, "create /shared x world:anyone:cdr");
     as_bob(&server, "create -p /shared/a/key");
     assert_contains(&as_bob(&server, "getAcl /shared/a --json"), OPEN);
+}
+
+/// Regression: the parents were open, although no stranger may delete anything in their ancestor.
+#[test]
+fn a_stranger_cannot_delete_below_an_ancestor_in_which_every_client_may_only_create() {
+    let server = start(Settings::new());
+    let owned = format!("{BOB}:cdrwa,world:anyone:cr");
+    let of_another = "digest:amy:hash:cdrwa,world:anyone:cr";
+    for (top, acl) in [("/a", "world:anyone:cr"), ("/b", &owned), ("/c", of_another)] {
+        as_bob(&server, &format!("create {top} x {acl}"));
+        as_bob(&server, &format!("create -p {top}/parent/key secret auth::cdrwa"));
+        let delete = format!("delete {top}/parent/key");
+        assert_refused(&run_line(&server, &delete), "Insufficient permission");
+        as_bob(&server, &delete);
+    }
+}
+
+#[test]
+fn a_client_without_credentials_can_delete_below_the_parents_that_it_has_created() {
+    let server = start(Settings::new());
+    for (top, acl) in [("/a", "world:anyone:cr"), ("/b", "ip:127.0.0.0/8:cr")] {
+        as_bob(&server, &format!("create {top} x {acl}"));
+        for command in ["create -p", "delete"] {
+            run_line(&server, &format!("{command} {top}/parent/key")).expect_success(command);
+        }
+    }
 }
 
 /// Without the admin permission, Bob gets the ACL without its digests. Without the read permission, he does not get it.
