@@ -33,7 +33,8 @@ const START_PATH: &str = "/log/start";
 
 /// The advice for [`Denial::Credentials`].
 const CREDENTIALS_HINT: &str = ". Run the command on the server's host as root or as the server's user, or pass an \
-                                administrator's credentials in --auth-file, or as in --auth digest:super:password";
+                                administrator's credentials in --auth-file, or as in --auth digest:super:password. \
+                                An administrator is a super user, or may write /zookeeper/config";
 
 /// Why a request to the server failed.
 #[derive(Debug, thiserror::Error)]
