@@ -42,6 +42,11 @@ impl PasswordPolicy {
         self.decided.store(decided, Ordering::Relaxed);
     }
 
+    /// Returns whether a decision has been made since the start.
+    pub fn is_decided(&self) -> bool {
+        matches!(self.decided.load(Ordering::Relaxed), COMPUTED | SECRET)
+    }
+
     /// Returns the kind for a new session. Without a decision, an ensemble continues with the kind that its `tree`
     /// has last recorded. A new tree has recorded none, and a member that is yet to start may run ZooKeeper.
     pub fn kind(&self, tree: &Tree) -> PasswordKind {

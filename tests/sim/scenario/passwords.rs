@@ -172,9 +172,10 @@ fn passwords_become_secret_only_once_a_listed_observer_has_been_heard() {
             observers: 1,
             ..Settings::default()
         };
-        let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
+        let mut ensemble = SimEnsemble::prepare(seed.with_log(), 3, settings);
         ensemble.restart(&[0, 1, 2]);
         assert!(has_computed_password(&ensemble.session(0)));
+        ensemble.assert_logged(0, "a listed member has not been heard yet");
 
         ensemble.restart(&[3]);
         ensemble.kill(&[3]);

@@ -54,17 +54,20 @@ impl Passwords<'_> {
     /// Makes this member give out `kind`, and returns whether that is a change.
     pub(super) fn adopt(&self, kind: PasswordKind) -> bool {
         let before = self.kind();
-        self.db.shared().passwords.decide(kind);
+        let policy = &self.db.shared().passwords;
+        let is_first = !policy.is_decided();
+        policy.decide(kind);
         let after = self.kind();
+        let has_changed = after != before;
         match after {
-            _ if after == before => return false,
-            PasswordKind::Secret => tracing::info!("new sessions get secret passwords"),
-            PasswordKind::Computed => tracing::info!(
-                "new sessions get passwords that any client can compute, because a member may run ZooKeeper or an earlier \
-                 version, or has ringkeeper.sessionPasswords=computed"
+            PasswordKind::Secret if has_changed => tracing::info!("new sessions get secret passwords"),
+            PasswordKind::Computed if has_changed || is_first => tracing::info!(
+                "new sessions get passwords that any client can compute, because a listed member has not been heard \
+                 yet, runs ZooKeeper or an earlier version, or has ringkeeper.sessionPasswords=computed"
             ),
+            PasswordKind::Secret | PasswordKind::Computed => {}
         }
-        true
+        has_changed
     }
 
     /// Returns the kind that suits all members, or `None` if that depends on one that has not been heard.
