@@ -39,6 +39,7 @@ use rustix::{
 
 pub use handshake::Handshakes;
 use read_ahead::ReadAhead;
+pub use read_ahead::may_read_ahead;
 use rustls::pki_types::CertificateDer;
 use socket_memory::SocketMemory;
 use tls_stream::TlsStream;

@@ -17,6 +17,15 @@ use crate::buffer::ReceiveBuffer;
 /// The memory of a chunk besides its bytes: its place in a queue that may be half empty, and the allocator's rounding.
 const CHUNK_OVERHEAD_BYTES: usize = 3 * size_of::<Bytes>();
 
+/// A connection reads ahead until it holds this multiple of the memory that is still free. One client can thus use most
+/// of that memory, and each flood leaves some for the next client.
+const FREE_MULTIPLE: usize = 8;
+
+/// Returns whether a connection that has read `ahead_bytes` ahead may read more, while `free_bytes` are left for all.
+pub fn may_read_ahead(ahead_bytes: usize, free_bytes: usize) -> bool {
+    ahead_bytes / FREE_MULTIPLE < free_bytes
+}
+
 /// The bytes that have left the socket, and that the reader has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {

@@ -335,7 +335,9 @@ impl Frontend {
             .touch_paused(&mut self.conns, &self.context, now);
 
         self.output.account_for_sent(&mut self.conns, &mut self.budget);
-        self.intake.backpressure.wake_to_read_ahead(&self.conns, &self.budget);
+        self.intake
+            .backpressure
+            .check_read_ahead(&self.conns, &mut self.budget, now);
         eviction::close_abandoned(self.output.sending(), &mut self.conns, now);
         self.evict(|evictor, conns| evictor.evict_stalled(conns, now));
     }

@@ -5,10 +5,9 @@
 
 use std::io::{self, Write as _};
 use std::net::{Shutdown, SocketAddr};
-use std::thread;
 use std::time::Duration;
 
-use support::client::{Handshake, Session};
+use support::client::Session;
 use support::driver::Driver;
 use support::four_letter::metric;
 use support::proxy::Proxy;
@@ -19,15 +18,15 @@ use support::wire::{self, ANY_VERSION, Reader, code, frame, opcode, record};
 use support::{command, on_each_driver, peers};
 
 use crate::command_line::commands::binary;
+use crate::requests::socket_memory::open;
 use crate::start;
 
 const PATH: &str = "/value";
 const VALUE_LEN: usize = 100_000;
 /// The requests and the replies of this many pairs each exceed what the sockets can hold.
-const PAIRS: u8 = 200;
-/// The limit in the tests with floods. Three quarters of it have room for one client's pairs beside the floods.
+const PAIRS: usize = 100;
+/// The limit in the tests with floods. The twelfth that one flood leaves has room for a client's pairs.
 const LIMIT_MIB: usize = 256;
-const FLOODS: usize = 3;
 
 on_each_driver!(a_client_may_send_all_requests_before_it_reads);
 
@@ -39,36 +38,30 @@ fn start_with_value(settings: Settings) -> Server {
     server
 }
 
-/// Opens a session that does not expire during a test.
-fn open(address: SocketAddr) -> Session {
-    let handshake = Handshake {
-        timeout_ms: 120_000,
-        ..Handshake::default()
-    };
-    Session::handshake(address, &handshake).expect("a session")
-}
-
 fn send(session: &mut Session, op: i32, body: &[u8]) -> io::Result<()> {
     let request = wire::request(1, op, body);
     session.connection().stream().write_all(&frame(&request))
 }
 
 /// Sends pairs of a set and a get, each with a value of its own, and reads nothing.
-fn send_pairs(session: &mut Session) {
-    for pair in 0..PAIRS {
-        let set = record::set_data(PATH, &vec![pair; VALUE_LEN], ANY_VERSION);
+fn send_pairs(session: &mut Session, count: usize) {
+    for pair in 0..count {
+        let set = record::set_data(PATH, &vec![pair as u8; VALUE_LEN], ANY_VERSION);
         send(session, opcode::SET_DATA, &set).expect("the request is received");
         send(session, opcode::GET_DATA, &record::read(PATH, false)).expect("the request is received");
     }
 }
 
 /// Checks that each get of [`send_pairs`] has seen the set before it.
-fn expect_pairs(session: &mut Session) {
-    for pair in 0..PAIRS {
+fn expect_pairs(session: &mut Session, count: usize) {
+    for pair in 0..count {
         assert_eq!(session.receive_reply().expect("the set's reply").err, code::OK);
         let reply = session.receive_reply().expect("the get's reply");
         let value = Reader::new(&reply.body).buffer().expect("a value");
-        assert!(value.is_some_and(|value| value == vec![pair; VALUE_LEN]), "pair {pair}");
+        assert!(
+            value.is_some_and(|value| value == vec![pair as u8; VALUE_LEN]),
+            "pair {pair}"
+        );
     }
 }
 
@@ -92,22 +85,23 @@ fn flood(address: SocketAddr) -> Session {
     session
 }
 
-fn floods(address: SocketAddr) -> Vec<Session> {
-    thread::scope(|scope| {
-        let threads: Vec<_> = (0..FLOODS).map(|_| scope.spawn(|| flood(address))).collect();
-        let join = |thread: thread::ScopedJoinHandle<'_, Session>| thread.join().expect("the flood ends");
-        threads.into_iter().map(join).collect()
-    })
-}
-
 fn a_client_may_send_all_requests_before_it_reads(driver: Driver) {
     let server = start_with_value(Settings::new().driver(driver));
     let mut session = open(server.address());
-    send_pairs(&mut session);
-    expect_pairs(&mut session);
+    send_pairs(&mut session, PAIRS);
+    expect_pairs(&mut session, PAIRS);
     until("the memory is free", || {
         metric(server.address(), "zk_connection_memory_bytes") == 0
     });
+}
+
+#[test]
+fn one_client_may_use_more_than_half_of_the_smallest_default_limit() {
+    let server = start_with_value(Settings::new().line("ringkeeper.connectionMemoryMb", 64));
+    let count = (38 << 20) / VALUE_LEN;
+    let mut session = open(server.address());
+    send_pairs(&mut session, count);
+    expect_pairs(&mut session, count);
 }
 
 #[test]
@@ -119,8 +113,8 @@ fn a_proxys_client_may_send_all_requests_before_it_reads() {
         &["--threads=1", "--max-buffer-bytes=256MiB"],
     );
     let mut session = open(proxy.address());
-    send_pairs(&mut session);
-    expect_pairs(&mut session);
+    send_pairs(&mut session, PAIRS);
+    expect_pairs(&mut session, PAIRS);
     proxy.wait_for("free memory", |proxy| proxy.metric("buffer_bytes") == 0);
 }
 
@@ -128,27 +122,32 @@ fn a_proxys_client_may_send_all_requests_before_it_reads() {
 fn requests_that_were_read_ahead_are_executed_although_their_client_has_finished_sending() {
     let server = start_with_value(Settings::new());
     let mut session = open(server.address());
-    send_pairs(&mut session);
+    send_pairs(&mut session, PAIRS);
     session.send(opcode::CLOSE_SESSION, &[]);
     let stream = session.connection().stream();
     stream.shutdown(Shutdown::Write).expect("it is connected");
-    expect_pairs(&mut session);
+    expect_pairs(&mut session, PAIRS);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn floods_that_never_read_leave_room_for_the_next_client() {
+fn a_flood_that_never_reads_leaves_room_for_the_next_client() {
     let server = start_with_value(Settings::new().line("ringkeeper.connectionMemoryMb", LIMIT_MIB));
-    let floods = floods(server.address());
+    let flood = flood(server.address());
     let used_bytes = metric(server.address(), "zk_connection_memory_bytes") as usize;
     assert!(used_bytes < (LIMIT_MIB << 20) * 3 / 4, "{used_bytes}");
+    until("the server names the setting", || {
+        server
+            .log()
+            .contains("send less at once, or raise ringkeeper.connectionMemoryMb")
+    });
 
     let mut session = open(server.address());
-    send_pairs(&mut session);
-    expect_pairs(&mut session);
+    send_pairs(&mut session, PAIRS);
+    expect_pairs(&mut session, PAIRS);
     assert_eq!(metric(server.address(), "zk_connections_let_go"), 0);
 
-    drop(floods);
+    drop(flood);
     until("the memory is free", || {
         metric(server.address(), "zk_connection_memory_bytes") == 0
     });
@@ -156,16 +155,16 @@ fn floods_that_never_read_leave_room_for_the_next_client() {
 
 #[test]
 #[ignore = "takes long"]
-fn floods_that_never_read_leave_room_for_a_proxys_next_client() {
+fn a_flood_that_never_reads_leaves_room_for_a_proxys_next_client() {
     let server = start_with_value(Settings::new());
     let limit = format!("--max-buffer-bytes={LIMIT_MIB}MiB");
     let options = ["--threads=1", "--send-timeout-ms=600000", &limit];
     let proxy = Proxy::start(binary(), &[server.address()], &options);
-    let _floods = floods(proxy.address());
+    let _flood = flood(proxy.address());
 
     let mut session = open(proxy.address());
-    send_pairs(&mut session);
-    expect_pairs(&mut session);
+    send_pairs(&mut session, PAIRS);
+    expect_pairs(&mut session, PAIRS);
     assert_eq!(proxy.sum("rejections_total", "memory"), 0);
 }
 

@@ -69,7 +69,7 @@ fn start_with_value(settings: Settings) -> Server {
 }
 
 /// Opens a session that does not expire during a test.
-fn open(address: SocketAddr) -> Session {
+pub(super) fn open(address: SocketAddr) -> Session {
     let handshake = Handshake {
         timeout_ms: 120_000,
         ..Handshake::default()

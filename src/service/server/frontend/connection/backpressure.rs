@@ -367,12 +367,17 @@ impl Backpressure {
         }
     }
 
-    /// Wakes the connections that had no room to read ahead, and have it now.
-    pub(crate) fn wake_to_read_ahead(&self, conns: &ConnTable, budget: &MemoryBudget) {
+    /// Wakes the connections that had no room to read ahead, and have it now. Warns of those that have used it up.
+    pub(crate) fn check_read_ahead(&self, conns: &ConnTable, budget: &mut MemoryBudget, now: Now) {
         let cause = PauseCause::OwnBacklog;
         for conn in self.queue(cause).values().filter_map(|id| conns.peek(*id)) {
-            if !conn.pause.reads_ahead() && should_read_ahead(conn, cause, budget) {
+            if conn.pause.reads_ahead() {
+                continue;
+            }
+            if should_read_ahead(conn, cause, budget) {
                 conn.wake_reader();
+            } else if conn.link().read_ahead_bytes() > 0 && conn.link().pending_bytes() > 0 {
+                budget.warn_of_blocked(conn, now);
             }
         }
     }

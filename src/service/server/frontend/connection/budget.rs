@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use net::buffer::{BLOCK_BYTES, ReceiveBuffer};
+use net::conn::may_read_ahead;
 use output::logging::log_throttle::LogThrottle;
 use runtime::clock::Now;
 use runtime::work::slice_len;
@@ -263,11 +264,10 @@ impl MemoryBudget {
         !self.is_short || (has_own_room && self.is_below(FULL_PARTS))
     }
 
-    /// Returns whether a paused connection may read further ahead: until it holds as much as is still free.
-    ///
-    /// Clients that flood the server without reading therefore never make memory short, and leave room for the next.
+    /// Returns whether a paused connection may read further ahead. That never makes memory short.
     pub(crate) fn has_room_to_read_ahead(&self, conn: &Conn) -> bool {
-        self.held_by_all() + conn.link.read_ahead_bytes() < self.short_bytes()
+        let free_bytes = self.short_bytes().saturating_sub(self.held_by_all());
+        may_read_ahead(conn.link.read_ahead_bytes(), free_bytes)
     }
 
     /// Returns the memory that a connection may use without waiting.
@@ -419,6 +419,21 @@ impl MemoryBudget {
                 %session, peer = %conn.peer(), bytes, limit_mib = self.limit_bytes >> 20,
                 "the connections are near ringkeeper.connectionMemoryMb, and this one uses the most; large requests \
                  and replies wait"
+            );
+        }
+    }
+
+    /// Logs a connection that has read ahead until it had no room.
+    pub(crate) fn warn_of_blocked(&mut self, conn: &Conn, now: Now) {
+        let session = conn.session();
+        if self
+            .warnings
+            .on_failed("read-ahead", &session.to_string(), now.monotonic)
+        {
+            tracing::warn!(
+                %session, peer = %conn.peer(), bytes = conn.memory.used_bytes, limit_mib = self.limit_bytes >> 20,
+                "a client sends requests without reading its replies, and there is no room for more. kazoo then loses \
+                 its connection; send less at once, or raise ringkeeper.connectionMemoryMb"
             );
         }
     }
