@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 
 use ids::Millis;
+use net::conn::may_read_ahead;
 
 use crate::core::SessionKey;
 
@@ -22,10 +23,10 @@ const HELD_EIGHTHS_MAX: usize = 7;
 /// The eighths of the limit from which clients are evicted. Starting early means that the others seldom have to wait.
 const EVICTION_EIGHTHS: usize = 6;
 /// A large frame waits while other large clients hold at least this many eighths of the limit. The value is low because
-/// a request is also copied twice: into the member's connection, and to repeat it after a move.
-const ADMISSION_EIGHTHS: usize = 2;
-/// A frame of at least this many bytes is large, and so is a client that holds this much. While a large frame waits,
-/// its client has received less than this much of it.
+/// a request is also copied twice: into the member's connection, and to repeat it after a move. The reply for which it
+/// has waited may still be unsent then.
+const ADMISSION_EIGHTHS: usize = 1;
+/// A frame of at least this many bytes is large, and so is a client that holds this much besides what waits.
 pub(crate) const LARGE_BYTES: usize = 256 * 1024;
 /// The longest time for which a large frame waits. Memory that is still in use after that probably belongs to slow
 /// clients, which eviction removes.
@@ -82,28 +83,39 @@ impl LargeFrameGate {
     }
 }
 
-/// Returns the part of `bytes` that is counted.
-pub(crate) fn counted(bytes: usize) -> usize {
-    bytes - bytes % UNIT_BYTES
+/// The counted memory of one client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Held {
+    bytes: usize,
+    /// What the client adds to the memory of large clients.
+    large_bytes: usize,
 }
 
-/// Returns what a client with `bytes` adds to the memory of large clients.
-fn large_part(bytes: usize) -> usize {
-    if bytes >= LARGE_BYTES { bytes } else { 0 }
+impl Held {
+    /// Counts a client's `passing_bytes`, which become free by themselves, and its `waiting_bytes`, which stay until a
+    /// frame is admitted. Only the former make a client large, or waiting clients would keep each other waiting.
+    pub(crate) fn new(passing_bytes: usize, waiting_bytes: usize) -> Held {
+        let counted = |bytes| bytes - bytes % UNIT_BYTES;
+        let is_large = passing_bytes >= LARGE_BYTES;
+        Held {
+            bytes: counted(passing_bytes + waiting_bytes),
+            large_bytes: if is_large { counted(passing_bytes) } else { 0 },
+        }
+    }
 }
 
 impl Memory {
     /// Records that a client's counted memory has changed.
-    pub(crate) fn update(&mut self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
-        self.large_bytes = self.large_bytes - large_part(before_bytes) + large_part(after_bytes);
-        self.total_bytes -= before_bytes;
-        let was_evicted = !self.holders.remove(&(before_bytes, key));
+    pub(crate) fn update(&mut self, key: SessionKey, before: Held, after: Held) {
+        self.large_bytes = self.large_bytes - before.large_bytes + after.large_bytes;
+        self.total_bytes -= before.bytes;
+        let was_evicted = !self.holders.remove(&(before.bytes, key));
         if was_evicted {
-            self.evicted_bytes -= before_bytes;
+            self.evicted_bytes -= before.bytes;
         }
-        if after_bytes > 0 {
-            self.holders.insert((after_bytes, key));
-            self.total_bytes += after_bytes;
+        if after.bytes > 0 {
+            self.holders.insert((after.bytes, key));
+            self.total_bytes += after.bytes;
         }
     }
 
@@ -117,15 +129,15 @@ impl Memory {
         Some(key)
     }
 
-    /// Returns whether the others leave room for a large frame of a client that holds `own_bytes`.
-    pub(crate) fn has_room(&self, own_bytes: usize, limit_bytes: usize) -> bool {
-        self.large_bytes - large_part(own_bytes) < limit_bytes / 8 * ADMISSION_EIGHTHS
+    /// Returns whether the others leave room for a large frame of a client that holds `own`.
+    pub(crate) fn has_room(&self, own: Held, limit_bytes: usize) -> bool {
+        self.large_bytes - own.large_bytes < limit_bytes / 8 * ADMISSION_EIGHTHS
     }
 
-    /// Returns whether a client that has read `ahead_bytes` ahead may read more: until that is as much as is still free.
-    /// Reading ahead therefore evicts no client, and leaves room for the next.
+    /// Returns whether a client that has read `ahead_bytes` ahead may read more, without causing an eviction.
     pub(crate) fn has_room_to_read_ahead(&self, ahead_bytes: usize, limit_bytes: usize) -> bool {
-        self.total_bytes + ahead_bytes < limit_bytes / 8 * EVICTION_EIGHTHS
+        let free_bytes = (limit_bytes / 8 * EVICTION_EIGHTHS).saturating_sub(self.total_bytes);
+        may_read_ahead(ahead_bytes, free_bytes)
     }
 
     /// Returns whether clients must wait until evicted ones have freed their memory.
@@ -143,6 +155,10 @@ impl Memory {
 mod tests {
     use super::*;
 
+    fn held(bytes: usize) -> Held {
+        Held::new(bytes, 0)
+    }
+
     /// Regression: all frames of a burst were received at once, and healthy clients were evicted.
     #[test]
     fn a_large_frame_waits_only_for_other_large_clients() {
@@ -150,14 +166,25 @@ mod tests {
         let limit = 16 * LARGE_BYTES;
         let frame = 4 * LARGE_BYTES;
         for key in 1..10 {
-            memory.update(SessionKey(key), 0, LARGE_BYTES / 2);
+            memory.update(SessionKey(key), held(0), held(LARGE_BYTES / 2));
         }
-        memory.update(SessionKey(0), 0, frame);
-        assert!(!memory.has_room(0, limit));
-        assert!(memory.has_room(frame, limit), "its own memory does not count");
+        memory.update(SessionKey(0), held(0), held(frame));
+        assert!(!memory.has_room(held(0), limit));
+        assert!(memory.has_room(held(frame), limit), "its own memory does not count");
 
-        memory.update(SessionKey(0), frame, 0);
-        assert!(memory.has_room(0, limit));
+        memory.update(SessionKey(0), held(frame), held(0));
+        assert!(memory.has_room(held(0), limit));
+    }
+
+    /// Regression: the buffers of clients that waited in both directions made them large, so none was admitted.
+    #[test]
+    fn waiting_clients_do_not_keep_each_other_waiting() {
+        let mut memory = Memory::default();
+        for key in 0..8 {
+            memory.update(SessionKey(key), held(0), Held::new(0, LARGE_BYTES));
+        }
+        assert!(memory.has_room(held(0), 16 * LARGE_BYTES));
+        assert_eq!(memory.total_bytes(), 8 * LARGE_BYTES);
     }
 
     #[test]
@@ -184,20 +211,20 @@ mod tests {
         let mut memory = Memory::default();
         let large = SessionKey(0);
         let small = SessionKey(1);
-        // With this limit, clients are evicted above 60 bytes, and must wait for evicted ones above 70.
-        let limit = 80;
-        memory.update(large, 0, 60);
-        memory.update(small, 0, 5);
+        // With this limit, clients are evicted above 60 units, and must wait for evicted ones above 70.
+        let limit = 80 * UNIT_BYTES;
+        memory.update(large, held(0), held(60 * UNIT_BYTES));
+        memory.update(small, held(0), held(5 * UNIT_BYTES));
         assert_eq!(memory.evict(limit), Some(large));
         assert_eq!(memory.evict(limit), None);
         assert!(!memory.is_exhausted(limit));
 
-        memory.update(small, 5, 30);
+        memory.update(small, held(5 * UNIT_BYTES), held(30 * UNIT_BYTES));
         assert_eq!(memory.evict(limit), None);
         assert!(memory.is_exhausted(limit));
 
-        memory.update(large, 60, 0);
-        assert_eq!(memory.total_bytes(), 30);
+        memory.update(large, held(60 * UNIT_BYTES), held(0));
+        assert_eq!(memory.total_bytes(), 30 * UNIT_BYTES);
         assert!(!memory.is_exhausted(limit));
     }
 }

@@ -25,7 +25,7 @@ use net::conn::Connection;
 
 use crate::core::{self, Session, SessionKey};
 use crate::long_frame::{LongFrame, LongReply};
-use crate::memory::{self, LargeFrameGate};
+use crate::memory::{Held, LARGE_BYTES, LargeFrameGate};
 use crate::metrics::Rejection;
 use crate::sockets::Sockets;
 use crate::streamed_reply::StreamedReply;
@@ -75,7 +75,7 @@ pub(crate) struct Relay {
     stalled_since: Option<Millis>,
     timer: Option<Timer>,
     /// The memory that is counted for this client.
-    held_bytes: usize,
+    held: Held,
     large_frame_gate: LargeFrameGate,
 }
 
@@ -120,7 +120,7 @@ impl Relay {
             left_at: None,
             stalled_since: None,
             timer: None,
-            held_bytes: 0,
+            held: Held::default(),
             large_frame_gate: LargeFrameGate::default(),
         }
     }
@@ -143,7 +143,7 @@ impl Relay {
             sockets,
             mut from_client,
             mut from_member,
-            held_bytes,
+            held,
             ..
         } = *self;
         let Sockets {
@@ -170,7 +170,7 @@ impl Relay {
                 worker.reject(Some(client.peer_addr().ip()), rejection, None);
             }
         }
-        worker.remove_client(key, held_bytes);
+        worker.remove_client(key, held);
     }
 
     /// Completes with `None` if there is more to do after other tasks have run.
@@ -222,7 +222,7 @@ impl Relay {
         is_busy |= self.admit_large_frame(now);
         is_busy |= self.send_to_member(cx);
         is_busy |= self.send_to_client(cx, now);
-        is_busy |= self.read_ahead(cx);
+        is_busy |= self.read_ahead(cx, now);
 
         if self.session.close_reason().is_some() {
             return Err(End::SessionClosed);
@@ -248,7 +248,15 @@ impl Relay {
         let linger_ends = self.left_at.map(|at| at.plus(LINGER_MS));
         let close_check = self.is_inbox_full().then(|| now.plus(CLOSE_CHECK_INTERVAL_MS));
         let admission = self.waiting_frame().map(|_| now.plus(ADMISSION_INTERVAL_MS));
-        let deadlines = [self.session.deadline(), stall_ends, linger_ends, close_check, admission];
+        let read_ahead = self.reads_ahead_from().filter(|at| *at > now);
+        let deadlines = [
+            self.session.deadline(),
+            stall_ends,
+            linger_ends,
+            close_check,
+            admission,
+            read_ahead,
+        ];
         let Some(next) = deadlines.into_iter().flatten().min() else {
             self.timer = None;
             return Ok(false);
@@ -312,7 +320,11 @@ impl Relay {
         if self.waiting_frame().is_none() {
             return false;
         }
-        let has_room = self.sockets.worker.has_room(self.held_bytes);
+        // A large request that is held back keeps its memory until the earlier replies have arrived. If those waited for
+        // memory, none would become free.
+        let held_back = self.long_request.as_ref().filter(|_| self.is_held_back);
+        let frees_request = held_back.is_some_and(|request| request.held_bytes() >= LARGE_BYTES);
+        let has_room = frees_request || self.sockets.worker.has_room(self.held);
         let is_admitted = self.large_frame_gate.try_admit(has_room, now);
         if is_admitted && let Some(frame) = self.waiting_frame() {
             frame.is_waiting = false;
@@ -322,24 +334,27 @@ impl Relay {
 
     /// Reports the memory in the client's buffers to the worker, if its counted part has changed.
     fn count_memory(&mut self) {
-        let mut bytes = self.sockets.client.outbox().held_bytes();
+        let client = &self.sockets.client;
+        let mut passing_bytes = client.outbox().held_bytes() + self.session.unanswered_bytes();
         if let Some(member) = self.sockets.member.connection() {
-            bytes += member.outbox().held_bytes();
+            passing_bytes += member.outbox().held_bytes();
         }
-        if let Some(reply) = &self.long_reply {
-            bytes += reply.rest.held_bytes();
-        }
-        if let Some(request) = &self.long_request {
-            bytes += request.held_bytes();
-        }
-        bytes += self.from_client.held_bytes() + self.from_member.held_bytes();
-        bytes += self.sockets.client.read_ahead_bytes();
-        bytes += self.session.unanswered_bytes();
+        let mut waiting_bytes = self.from_client.held_bytes() + self.from_member.held_bytes();
+        waiting_bytes += client.read_ahead_bytes();
 
-        let held_bytes = memory::counted(bytes);
-        if held_bytes != self.held_bytes {
-            self.sockets.worker.update_memory(self.key, self.held_bytes, held_bytes);
-            self.held_bytes = held_bytes;
+        let reply = self.long_reply.as_ref().map(|reply| &reply.rest);
+        for frame in reply.into_iter().chain(&self.long_request) {
+            if frame.is_waiting {
+                waiting_bytes += frame.held_bytes();
+            } else {
+                passing_bytes += frame.held_bytes();
+            }
+        }
+
+        let held = Held::new(passing_bytes, waiting_bytes);
+        if held != self.held {
+            self.sockets.worker.update_memory(self.key, self.held, held);
+            self.held = held;
         }
     }
 }

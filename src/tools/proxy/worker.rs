@@ -24,7 +24,7 @@ use crate::core::{Action, Pool, SessionKey, Target};
 use crate::dialer::Dialer;
 use crate::link::Link;
 use crate::members::Membership;
-use crate::memory::Memory;
+use crate::memory::{Held, Memory};
 use crate::metrics::{Counters, Rejection, Report};
 
 /// The most bytes that one receive reads.
@@ -193,10 +193,10 @@ impl Worker {
         SessionKey(index as u64)
     }
 
-    /// Unregisters a client's task, and stops counting the `held_bytes` of its buffers.
-    pub(crate) fn remove_client(&self, key: SessionKey, held_bytes: usize) {
+    /// Unregisters a client's task, and stops counting what it has `held`.
+    pub(crate) fn remove_client(&self, key: SessionKey, held: Held) {
         self.clients.borrow_mut().remove(key.0 as usize);
-        self.memory.borrow_mut().update(key, held_bytes, 0);
+        self.memory.borrow_mut().update(key, held, Held::default());
     }
 
     /// Returns and clears the reason for which a client's task was woken, if there is one.
@@ -205,17 +205,17 @@ impl Worker {
     }
 
     /// Records a change of a client's memory, and evicts clients if the thread's share is exceeded.
-    pub(crate) fn update_memory(&self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
+    pub(crate) fn update_memory(&self, key: SessionKey, before: Held, after: Held) {
         let mut memory = self.memory.borrow_mut();
-        memory.update(key, before_bytes, after_bytes);
+        memory.update(key, before, after);
         while let Some(key) = memory.evict(self.buffer_bytes_max()) {
             self.notify(key, Notice::Evicted);
         }
     }
 
-    /// Returns whether there is memory for a large frame of a client that holds `own_bytes`.
-    pub(crate) fn has_room(&self, own_bytes: usize) -> bool {
-        self.memory.borrow().has_room(own_bytes, self.buffer_bytes_max())
+    /// Returns whether there is memory for a large frame of a client that holds `own`.
+    pub(crate) fn has_room(&self, own: Held) -> bool {
+        self.memory.borrow().has_room(own, self.buffer_bytes_max())
     }
 
     /// Returns whether a client that has read `ahead_bytes` ahead may read more.

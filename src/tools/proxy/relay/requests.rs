@@ -17,6 +17,9 @@ use crate::warnings;
 
 /// The longest handshake of a client, in bytes.
 const HANDSHAKE_LEN_MAX: usize = 1024;
+/// How long a client must have read nothing before it is read ahead. One that reads while it sends stalls only briefly,
+/// and its requests should stay in its socket, because the proxy evicts clients when memory is short.
+const READ_AHEAD_DELAY_MS: i64 = 20;
 
 impl Relay {
     /// Receives once from the client, unless its earlier frames must wait. Returns whether anything has happened.
@@ -36,12 +39,17 @@ impl Relay {
     }
 
     /// Receives once from a client whose frames wait until it reads its replies. Returns whether bytes have arrived.
-    pub(super) fn read_ahead(&self, cx: &mut Context<'_>) -> bool {
+    pub(super) fn read_ahead(&self, cx: &mut Context<'_>, now: Millis) -> bool {
         let Sockets { worker, client, .. } = &self.sockets;
-        let waits_for_client = self.is_inbox_full() && self.stalled_since.is_some();
-        waits_for_client
+        self.reads_ahead_from().is_some_and(|at| now >= at)
             && worker.has_room_to_read_ahead(client.read_ahead_bytes())
             && client.poll_read_ahead(cx, &self.from_client).is_ready()
+    }
+
+    /// Returns from when the client is read ahead, if its frames wait and it does not take its replies.
+    pub(super) fn reads_ahead_from(&self) -> Option<Millis> {
+        let since = self.stalled_since.filter(|_| self.is_inbox_full())?;
+        Some(since.plus(READ_AHEAD_DELAY_MS))
     }
 
     /// Offers the client's complete frames to the session, until one must wait. Returns whether it has taken any.

@@ -1,6 +1,7 @@
 //! The proxy's limits: connections, file descriptors, frame lengths, slow readers and memory.
 
 use std::fs;
+use std::io::Write as _;
 use std::net::TcpStream;
 use std::process::Command;
 use std::thread;
@@ -364,4 +365,37 @@ fn the_metrics_port_recovers_from_too_many_connections() {
     assert!(descriptors() <= before + 70);
     drop(idle);
     assert_eq!(proxy.get("/live").0, 200);
+}
+
+/// Regression: writes that waited for earlier reads used up the memory for which those reads' replies waited. All frames
+/// were then admitted at once, and half of the clients were evicted.
+#[test]
+fn clients_that_read_and_write_large_values_are_not_dropped() {
+    const CLIENTS: usize = 20;
+    let server = start(Settings::new().line("forceSync", "no"));
+    let proxy = Proxy::start(
+        BINARY,
+        &[server.address()],
+        &["--max-buffer-bytes=48MiB", "--threads=1"],
+    );
+    let _creator = slow_reader(&proxy, 0);
+    let get = frame(&wire::request(1, opcode::GET_DATA, &get_request("/large")));
+    let value = record::set_data("/large", &vec![7; MEGABYTE], ANY_VERSION);
+    let requests = [get, frame(&wire::request(2, opcode::SET_DATA, &value))].concat();
+
+    let read_and_write = |mut session: Session| {
+        let mut sender = session.connection().stream().try_clone().expect("it is a socket");
+        thread::scope(|scope| {
+            scope.spawn(|| sender.write_all(&requests).expect("the client is connected"));
+            for _ in 0..2 {
+                assert_eq!(session.receive_reply().expect("a reply").err, code::OK);
+            }
+        });
+    };
+    let sessions: Vec<_> = (0..CLIENTS).map(|_| Session::open(proxy.address())).collect();
+    thread::scope(|scope| {
+        for session in sessions {
+            scope.spawn(|| read_and_write(session));
+        }
+    });
 }
