@@ -147,9 +147,9 @@ impl Session {
         self.discovery.extensions()
     }
 
-    /// Returns whether [`Session::on_member_frame`] needs the whole of a reply, because it may have to translate it.
+    /// Returns whether [`Session::on_member_frame`] needs the whole of a reply, because it may have to complete it.
     pub(crate) fn needs_whole_replies(&self) -> bool {
-        self.extensions() == Extensions::All && matches!(self.phase, Phase::Moving(_))
+        matches!(self.phase, Phase::Moving(_))
     }
 
     /// Returns whether the driver may stream the reply with this xid: pass its bytes to the client as they arrive,
