@@ -218,13 +218,14 @@ fn prepare() -> Result<Command, SetupError> {
         .try_get_matches_from_mut(words)
         .unwrap_or_else(|error| error.exit());
     let line: CommandLine = parse_or_exit(&matches, &mut definition);
-    let tls: TlsArguments = parse_or_exit(&matches, &mut definition);
+    // The proxy has options of the same names, but of another type.
+    let mut tls = || parse_or_exit::<TlsArguments>(&matches, &mut definition);
 
     line.log.init()?;
     random::check().map_err(SetupError::Random)?;
     if tls_scope::is_client(&matches) {
-        tls.apply()?;
-    } else if matches!(line.command, Command::Server(_)) && tls.is_on_command_line() {
+        tls().apply()?;
+    } else if matches!(line.command, Command::Server(_)) && tls().is_on_command_line() {
         return Err(SetupError::TlsForServer);
     }
     Ok(line.command)
