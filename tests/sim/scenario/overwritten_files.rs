@@ -12,7 +12,7 @@ use storage::mem::{Call, block_on};
 use storage::{Disk, MemDisk};
 use support::wire::{code, opcode};
 
-use super::ensemble::SimEnsemble;
+use super::ensemble::{Settings, SimEnsemble};
 use super::removed_files::{
     FEW_SNAPSHOTS, MANY_SNAPSHOTS, NO_PURGING, assert_has_znodes, assert_survives_kill, fill, start_filled,
 };
@@ -70,7 +70,12 @@ fn write_file(disk: &MemDisk, path: &Path, bytes: &[u8], tool: Tool) {
 /// Returns the files of another standalone server, which has created znodes with each of the `prefixes`.
 fn files_of_another_server(seed: Seed, lines: &[&str], prefixes: &[&str]) -> Files {
     let number = seed.number + 1000;
-    let (mut other, mut session) = start_filled(Seed { number, ..seed }, 1, lines);
+    let mut other = SimEnsemble::start(Seed { number, ..seed }, 1, Settings::with(lines));
+    // All simulated clocks start at the same time, so both servers could otherwise make identical transactions.
+    other.run_for(SECOND);
+    let mut session = other.session(0);
+    fill(&mut session, "/before");
+    other.run_for(SECOND);
     for prefix in prefixes {
         fill(&mut session, prefix);
     }
