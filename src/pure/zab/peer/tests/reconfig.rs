@@ -8,9 +8,9 @@ use crate::change::MembershipChange;
 const FIRST_VERSION: u64 = Zxid::new(Epoch::new(1), 0).to_u64();
 
 // The `joining` texts of the tests' requests.
-const SERVERS_4_AND_5: &str = "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181";
-const VOTER_4: &str = "server.4=h4:2888:3888:participant;2181";
-const OBSERVER_4: &str = "server.4=h4:2888:3888:observer;2181";
+const SERVERS_4_AND_5: &str = "server.4=h4:2888:3888,server.5=h5:2888:3888";
+const VOTER_4: &str = "server.4=h4:2888:3888:participant";
+const OBSERVER_4: &str = "server.4=h4:2888:3888:observer";
 
 fn adding(servers: &str) -> MembershipChange<'_> {
     MembershipChange {
