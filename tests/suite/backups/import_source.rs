@@ -314,6 +314,8 @@ fn exported() -> Host {
 fn a_write_to_an_export_stops_the_next_start() {
     let mut host = exported();
     host.write_on_zookeeper("/later");
+    // Another export does not decide between the two sides.
+    host.export(&host.log.path().join("copy"));
 
     host.ours.try_restart().expect_err("it lacks ZooKeeper's write");
     let refused = ringkeeper(&["check-config"], Some(&host.ours.config_path()));

@@ -157,8 +157,12 @@ impl ImportSource {
         Ok(())
     }
 
-    /// Writes the record of an export that ends with `last`.
+    /// Writes the record of an export that ends with `last`. It does not replace that of an export with later writes,
+    /// which must still stop the next start.
     pub(crate) fn save_as_export(self, config: &Config, last: Zxid) -> io::Result<()> {
+        if writes_since(config, Transfer::Export).is_some() {
+            return Ok(());
+        }
         let target = ImportSource { last, ..self };
         write_durably(&Transfer::Export.record(config), &target.to_string())
     }
