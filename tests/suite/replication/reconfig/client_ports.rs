@@ -7,9 +7,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use support::certificates::Authority;
 use support::client::Session;
-use support::driver::{Driver, usable};
+use support::driver::Driver;
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter::ask;
+use support::on_each_driver;
 use support::server::free_address;
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
@@ -48,31 +49,30 @@ fn wait_for_tls(authority: &Authority, secure: SocketAddr) {
     });
 }
 
-#[test]
-fn a_moved_port_opens_at_once_and_its_connections_stay() {
-    for driver in usable(Driver::ALL) {
-        let settings = reconfigurable().drivers(&[driver]);
-        let ensemble = Ensemble::start_with_client_ports(&vec![under_test(); 3], settings);
-        let mut earlier = ensemble.session(0);
-        let moved = free_address();
-        change_ports(&ensemble, &moved.to_string());
+on_each_driver!(a_moved_port_opens_at_once_and_its_connections_stay);
 
-        until("the port has moved", || is_open(moved) && !is_open(ensemble.address(0)));
-        Session::open(moved).create("/new", b"", PERSISTENT).expect("it serves");
-        earlier
-            .create("/earlier", b"", PERSISTENT)
-            .expect("it is still connected");
-        let settings = ask(moved, "conf").expect("it serves");
-        assert!(
-            settings.starts_with(&format!("clientPort={}\n", moved.port())),
-            "{settings}"
-        );
+fn a_moved_port_opens_at_once_and_its_connections_stay(driver: Driver) {
+    let settings = reconfigurable().drivers(&[driver]);
+    let ensemble = Ensemble::start_with_client_ports(&vec![under_test(); 3], settings);
+    let mut earlier = ensemble.session(0);
+    let moved = free_address();
+    change_ports(&ensemble, &moved.to_string());
 
-        // The same number on all addresses.
-        change_ports(&ensemble, &moved.port().to_string());
-        let other_address = SocketAddr::from(([127, 0, 0, 2], moved.port()));
-        until("the port has all addresses", || is_open(other_address));
-    }
+    until("the port has moved", || is_open(moved) && !is_open(ensemble.address(0)));
+    Session::open(moved).create("/new", b"", PERSISTENT).expect("it serves");
+    earlier
+        .create("/earlier", b"", PERSISTENT)
+        .expect("it is still connected");
+    let settings = ask(moved, "conf").expect("it serves");
+    assert!(
+        settings.starts_with(&format!("clientPort={}\n", moved.port())),
+        "{settings}"
+    );
+
+    // The same number on all addresses.
+    change_ports(&ensemble, &moved.port().to_string());
+    let other_address = SocketAddr::from(([127, 0, 0, 2], moved.port()));
+    until("the port has all addresses", || is_open(other_address));
 }
 
 #[test]
