@@ -22,13 +22,13 @@ const OUTSTANDING: usize = 10;
 
 const PING_XID: i32 = -2;
 
-/// Returns the server's resident memory in MiB.
+/// Returns the server's resident memory in MiB, without the pages of its executable. The kernel may drop those at any time.
 pub(crate) fn rss_mib(server: &Server) -> usize {
     let process_id = server.process_id().expect("it runs");
     let status = fs::read_to_string(format!("/proc/{process_id}/status")).expect("Linux");
     let line = status
         .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
+        .find_map(|line| line.strip_prefix("RssAnon:"))
         .expect("a process has memory");
     let kib: usize = line.trim().trim_end_matches(" kB").parse().expect("a number");
     kib / 1024
