@@ -73,7 +73,7 @@ impl Leader {
 
     /// Starts to synchronise a learner that has sent ACKEPOCH.
     pub(super) fn begin_sync(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
-        if self.is_foreign(self.handlers[&link].sid) {
+        if self.origins.is_foreign(self.handlers[&link].sid) {
             // The learner has another ensemble's data, but was admitted because this ensemble's id was not known yet.
             // When it reconnects, `admit` sends it the id and rejects it.
             return self.close(link, CloseReason::OtherEnsemble, out);
@@ -154,7 +154,7 @@ impl Leader {
 
         if has_sent_all && !handler.has_sent_new_leader {
             handler.has_sent_new_leader = true;
-            self.send_ensemble_id(link, learner, out);
+            self.origins.send_id(link, learner, out);
             let packet = Packet::NewLeader {
                 epoch: self.epoch,
                 config: Some(self.new_leader_config().to_text().into_boxed_str()),

@@ -175,9 +175,7 @@ impl Leader {
 
     /// Ends the term. Closes all learner links, and sends HANDOVER to the learners that are ready for it.
     pub(crate) fn close_learners(&self, successor: Option<Sid>, out: &mut Outbox) {
-        for link in self.excluded.values() {
-            out.push(Action::close(*link, CloseReason::TermEnded));
-        }
+        self.origins.close_excluded(out);
 
         for (link, handler) in self.handlers() {
             let reason = if let Some(successor) = successor

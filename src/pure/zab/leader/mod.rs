@@ -42,10 +42,11 @@ pub use progress::ProgressSource;
 pub use rounds::ROUND_MARK;
 pub use successor::{Rank, StepAside};
 
+use self::origin::Origins;
 use crate::electorate::Electorate;
 use crate::history::History;
 use crate::message::{Hello, LinkId, Packet};
-use crate::origin::{DataOrigin, EnsembleId};
+use crate::origin::EnsembleId;
 use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
 use crate::settings::ZabLimits;
 
@@ -100,17 +101,7 @@ pub struct Leader {
     /// The voters that have the epoch and its initial history on disk.
     synced: BTreeSet<Sid>,
     handlers: BTreeMap<LinkId, LearnerHandler>,
-    /// The data origin of each member that stores an ensemble id, from its hello. Includes this leader.
-    origins: BTreeMap<Sid, DataOrigin>,
-    /// This ensemble's identity.
-    origin: DataOrigin,
-    /// Whether this member had been restored, and had not synchronised with any leader since, when it was elected.
-    is_just_restored: bool,
-    /// The links of members whose data predates the restore of this ensemble. Their hellos get no answer and the links
-    /// stay open, so that these members retry only after their timeout.
-    excluded: BTreeMap<Sid, LinkId>,
-    /// The id to give the ensemble if it has none.
-    new_id: EnsembleId,
+    origins: Origins,
     /// The last proposal that a quorum is known to have on disk.
     committed: Zxid,
     /// How far each follower may have committed early.
@@ -171,11 +162,7 @@ impl Leader {
             lost_promises: BTreeMap::new(),
             synced: BTreeSet::new(),
             handlers: BTreeMap::new(),
-            origins: BTreeMap::from([(me, epochs.origin)]),
-            origin: epochs.origin,
-            is_just_restored: epochs.seed().is_some(),
-            excluded: BTreeMap::new(),
-            new_id: EnsembleId::default(),
+            origins: Origins::new(me, epochs),
             committed: Zxid::ZERO,
             reports: early_commit::DurableReports::new(),
             deadline: now.plus(limits.init_ms),
@@ -192,7 +179,7 @@ impl Leader {
             later_promise: Epoch::default(),
         };
 
-        if leader.is_just_restored {
+        if leader.origins.is_just_restored() {
             leader.epoch = leader.epoch.max(limits.restored_epoch_min);
         }
         leader.choose_epoch(out);
@@ -211,7 +198,7 @@ impl Leader {
 
     /// Sets the id to give the ensemble if it has none. Call this before any learner promises.
     pub(crate) fn set_new_id(&mut self, id: EnsembleId) {
-        self.new_id = id;
+        self.origins.set_new_id(id);
     }
 
     /// Makes the new epoch exceed `promised`, which a voter is known to have promised. Otherwise that voter's hello
@@ -305,7 +292,7 @@ impl Leader {
 
     /// Creates the handler for a new learner, unless it must be rejected.
     fn on_hello(&mut self, link: LinkId, hello: &Hello, now: Millis, out: &mut Outbox) {
-        let is_admitted = self.admit(link, hello, out);
+        let is_admitted = self.origins.admit(link, hello, self.epoch, &self.electorate, out);
         if !is_admitted {
             return;
         }
@@ -325,7 +312,8 @@ impl Leader {
         }
 
         self.handlers.insert(link, LearnerHandler::new(hello, now));
-        self.note_origin(hello);
+        let is_connected = |sid| self.handlers.values().any(|handler| handler.sid == sid);
+        self.origins.record(hello, is_connected);
         self.looking_voters.remove(&hello.sid);
 
         // Only the hellos of voters affect the epoch. Otherwise an observer that reports a very high epoch could use up
@@ -362,7 +350,7 @@ impl Leader {
             let epochs = Epochs {
                 accepted: self.epoch,
                 current: self.elected_with.current_epoch,
-                origin: self.origin,
+                origin: self.origins.ours(),
             };
             out.push(Action::SaveEpochs { epochs, adopt: false });
         }
@@ -379,7 +367,7 @@ impl Leader {
         let sid = handler.sid;
         let is_ringkeeper = handler.is_ringkeeper;
 
-        self.send_ensemble_id(link, sid, out);
+        self.origins.send_id(link, sid, out);
         let packet = Packet::LeaderInfo {
             epoch: self.epoch,
             is_ringkeeper,
@@ -411,6 +399,27 @@ impl Leader {
             Phase::AwaitingHellos | Phase::AwaitingPromises | Phase::Syncing => {
                 unreachable!("no epoch save is pending in this phase")
             }
+        }
+    }
+
+    /// Saves the epoch as current, together with the ensemble id.
+    fn save_current_epoch(&self, out: &mut Outbox) {
+        let epochs = Epochs {
+            accepted: self.epoch,
+            current: self.epoch,
+            origin: self.origins.ours(),
+        };
+        out.push(Action::SaveEpochs { epochs, adopt: false });
+    }
+
+    /// Saves the ensemble id and sends it to all serving learners, once it is decided. The leader must be active.
+    fn check_id_decided(&mut self, out: &mut Outbox) {
+        if !self.origins.try_decide(&self.synced, &self.electorate) {
+            return;
+        }
+        self.save_current_epoch(out);
+        for (link, handler) in self.handlers().filter(|(_, handler)| handler.is_serving) {
+            self.origins.send_id(link, handler.sid, out);
         }
     }
 
@@ -497,8 +506,8 @@ impl Leader {
         let sid = handler.sid;
 
         out.push(Action::send(link, Packet::UpToDate));
-        if self.origin.decided().is_some() {
-            self.send_ensemble_id(link, sid, out);
+        if self.origins.ours().decided().is_some() {
+            self.origins.send_id(link, sid, out);
         }
         out.push(Action::LogEvent(ZabEvent::Synced { learner: sid }));
     }

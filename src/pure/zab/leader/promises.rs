@@ -94,7 +94,7 @@ impl Leader {
 
         let wait_ms = self.limits.suspect_timeouts_ms(CONNECT_TIMEOUT_FACTOR);
         // The members of a restored ensemble are started one by one, and a failed first term can need an operator.
-        let awaits_connections = self.is_just_restored || now < first_lost_at.plus(wait_ms);
+        let awaits_connections = self.origins.is_just_restored() || now < first_lost_at.plus(wait_ms);
         let may_promise = |sid| match self.handler_of(sid) {
             _ if self.lost_promises.contains_key(&sid) => false,
             Some(handler) => handler.stage == HandlerStage::Promising,
@@ -118,9 +118,9 @@ impl Leader {
 
         self.phase = Phase::SavingCurrent;
         self.electorate.begin_versions(self.epoch);
-        self.choose_origin();
+        self.origins.choose(&self.promised, &self.electorate);
         out.push(Action::LogEvent(ZabEvent::EpochBegins { epoch: self.epoch }));
-        out.push(self.save_current_epoch_action());
+        self.save_current_epoch(out);
 
         for link in self.links_where(|handler| handler.stage == HandlerStage::Promised) {
             self.begin_sync(history, link, out);

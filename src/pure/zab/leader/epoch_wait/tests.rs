@@ -19,7 +19,7 @@ const EPOCH_TIMEOUT_MS: i64 = 500;
 const INIT_MS: i64 = 20_000;
 
 /// Returns the leader of five voters and one observer, elected at time 0, with its history.
-fn elected() -> (Leader, History) {
+fn elected(epochs: Epochs) -> (Leader, History) {
     let voters: String = (1..=5).map(|sid| format!("server.{sid}=h{sid}:1:2\n")).collect();
     let members = voters + "server.6=h6:1:2:observer\nversion=0";
     let config = Arc::new(EnsembleConfig::parse(&members).unwrap());
@@ -34,7 +34,7 @@ fn elected() -> (Leader, History) {
         Sid::new(5),
         limits,
         electorate,
-        Epochs::default(),
+        epochs,
         &history,
         now,
         &mut Outbox::new(),
@@ -43,8 +43,8 @@ fn elected() -> (Leader, History) {
 }
 
 /// Returns a leader that has sent its epoch to the voters 1 and 2, at time 0.
-fn awaiting_promises() -> (Leader, History) {
-    let (mut leader, mut history) = elected();
+fn awaiting_promises(epochs: Epochs) -> (Leader, History) {
+    let (mut leader, mut history) = elected(epochs);
     for voter in [1, 2] {
         connect(&mut leader, &mut history, voter, Epoch::default());
     }
@@ -91,7 +91,7 @@ fn waits(leader: &mut Leader, history: &History, at_ms: i64) -> bool {
 
 #[test]
 fn a_leader_whose_voter_looks_for_another_gives_up_soon() {
-    let (mut leader, history) = elected();
+    let (mut leader, history) = elected(Epochs::default());
     leader.on_looking(Sid::new(1));
     assert!(waits(&mut leader, &history, EPOCH_TIMEOUT_MS - 1));
     assert!(!waits(&mut leader, &history, EPOCH_TIMEOUT_MS));
@@ -99,7 +99,7 @@ fn a_leader_whose_voter_looks_for_another_gives_up_soon() {
 
 #[test]
 fn without_a_looking_voter_the_leader_waits_for_init_limit() {
-    let (mut leader, mut history) = elected();
+    let (mut leader, mut history) = elected(Epochs::default());
     let observer = Sid::new(6);
     let stranger = Sid::new(77);
     leader.on_looking(observer);
@@ -115,7 +115,7 @@ fn without_a_looking_voter_the_leader_waits_for_init_limit() {
 /// Regression: the leader waited for `initLimit`.
 #[test]
 fn a_leader_resigns_at_once_if_a_majority_is_ahead() {
-    let (mut leader, mut history) = awaiting_promises();
+    let (mut leader, mut history) = awaiting_promises(Epochs::default());
     connect(&mut leader, &mut history, 3, Epoch::default());
     for voter in [1, 2, 3] {
         assert!(waits(&mut leader, &history, 0));
@@ -127,7 +127,7 @@ fn a_leader_resigns_at_once_if_a_majority_is_ahead() {
 /// Regression: the leader waited for `initLimit`.
 #[test]
 fn a_leader_resigns_soon_if_no_voter_replaces_a_lost_promise() {
-    let (mut leader, mut history) = awaiting_promises();
+    let (mut leader, mut history) = awaiting_promises(Epochs::default());
     let epoch = leader.epoch();
     promise(&mut leader, &mut history, 1, Zxid::ZERO);
     connect(&mut leader, &mut history, 2, epoch);
@@ -139,8 +139,8 @@ fn a_leader_resigns_soon_if_no_voter_replaces_a_lost_promise() {
 
 #[test]
 fn the_first_leader_after_a_restore_waits_for_the_members_that_have_not_started() {
-    let (mut leader, mut history) = awaiting_promises();
-    leader.is_just_restored = true;
+    let restored = Epochs::restored(Zxid::ZERO, 0, Epoch::default());
+    let (mut leader, mut history) = awaiting_promises(restored);
     let epoch = leader.epoch();
     connect(&mut leader, &mut history, 2, epoch);
     assert!(waits(&mut leader, &history, INIT_MS - 1));
@@ -148,7 +148,7 @@ fn the_first_leader_after_a_restore_waits_for_the_members_that_have_not_started(
 
 #[test]
 fn a_leader_waits_for_the_disk_of_a_voter_that_can_replace_a_lost_promise() {
-    let (mut leader, mut history) = awaiting_promises();
+    let (mut leader, mut history) = awaiting_promises(Epochs::default());
     let epoch = leader.epoch();
     promise(&mut leader, &mut history, 1, Zxid::ZERO);
     connect(&mut leader, &mut history, 2, epoch);
