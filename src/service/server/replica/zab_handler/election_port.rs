@@ -12,6 +12,7 @@
 //! A server without data has no connection to a member until it knows that its own address leads to it (`address_check`).
 
 mod address_check;
+mod connection;
 mod deliveries;
 mod route;
 mod wait_report;
@@ -20,14 +21,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use codec::election::{
     Neighbours, allows_secret_passwords, encode_placeholder, encode_with_neighbours, is_placeholder, is_token,
     to_heartbeat, to_introduction, to_neighbours, to_notification,
 };
 use ids::{Epoch, Millis, Sid};
-use proto::election::{Initial, InitialError, decode_notification, split_initial};
-use proto::frame::{self, FrameError, Split};
+use proto::election::{Initial, decode_notification, split_initial};
+use proto::frame::{self, Split};
 use shared::Shared;
 use zab::election_conns::{DialAddress, DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::origin::DataOrigin;
@@ -35,10 +35,11 @@ use zab::vote::{Notification, PeerState};
 
 use super::event_log::abstention_advice;
 use crate::link::LinkError;
-use crate::link::messages::{AddressHint, FromLink, MemberPort, Reached, SocketId, ToLink};
+use crate::link::messages::{FromLink, MemberPort, Reached, SocketId, ToLink};
 use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, UNIDENTIFIED_MAX};
 use crate::replica::member::{Member, MemberParts};
 use address_check::AddressCheck;
+use connection::{Dial, ElectionConnection, Violation};
 use deliveries::{Deliveries, destinations};
 use route::Route;
 use wait_report::{Wait, WaitReport};
@@ -79,46 +80,6 @@ pub(crate) enum Received {
     },
     /// Anything that needs no further action.
     Other,
-}
-
-/// How a peer has violated the protocol.
-#[derive(Debug, thiserror::Error)]
-enum Violation {
-    #[error(transparent)]
-    Initial(#[from] InitialError),
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    #[error("{0} is not a valid server id")]
-    InvalidId(i64),
-}
-
-#[derive(Debug, Default)]
-struct ElectionConnection {
-    /// Bytes received but not yet parsed.
-    received: BytesMut,
-    /// Whether the peer is identified: it sent its initial message, or we dialled it.
-    is_introduced: bool,
-    /// Since when we have been waiting for the initial message, or for the rest of a message.
-    waiting_since: Option<Millis>,
-    /// The peer's address, for logs.
-    name: Box<str>,
-    /// `None` for an incoming connection, and once the connection is established.
-    dial: Option<Dial>,
-    /// `None` until the connection is established.
-    route: Option<Route>,
-    /// The newest notification for a peer that has yet to prove that it is the member.
-    withheld: Option<Notification>,
-    /// The addresses in the peer's initial message.
-    advertised: Vec<DialAddress>,
-}
-
-/// A dial in progress.
-#[derive(Debug)]
-struct Dial {
-    sid: Sid,
-    address: DialAddress,
-    hint: Option<AddressHint>,
-    began: Millis,
 }
 
 impl ElectionPort {

@@ -31,7 +31,7 @@ use zab::outbox::CloseReason;
 use super::election_port::{ElectionPort, HANGS_UP, Received};
 use super::{ZabHandler, arrivals, forks};
 use crate::link::LinkError;
-use crate::link::messages::{FromLink, MemberPort, SocketId};
+use crate::link::messages::{FromLink, SocketId};
 use crate::replica::control::wire_id;
 use crate::replica::digests;
 use crate::replica::member::connections::QuorumConnection;
@@ -155,29 +155,6 @@ impl ZabHandler<'_> {
             packet => PeerPacket::Zab(packet),
         };
         self.member.connections.send(link, &packet);
-    }
-
-    /// Connects to the leader's quorum port.
-    pub(super) fn dial_leader(&mut self, to: Sid, link: LinkId) {
-        let Some(address) = self.member.address_of(to).cloned() else {
-            return self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
-        };
-        let connections = &mut self.member.connections;
-        let dial = connections.dial(to, MemberPort::Quorum, address.host, address.quorum_port);
-        let connection = connections.add(dial.socket, link, Direction::FromLeader, dial.name);
-        connection.sid = Some(to);
-
-        self.zab.redial.dial(to, dial.socket, dial.command);
-        self.dial_leader_if_due();
-    }
-
-    /// Passes the dial to the link role once its backoff has ended, unless its term has ended first.
-    pub(super) fn dial_leader_if_due(&mut self) {
-        if let Some((socket, command)) = self.zab.redial.take_due(self.member.clock())
-            && self.member.connections.get_mut(socket).is_some()
-        {
-            self.member.link().post(command);
-        }
     }
 
     /// Closes a link at the protocol's request.

@@ -9,16 +9,18 @@
 
 use std::sync::Arc;
 
-use codec::quorum::PeerPacket;
-use ids::Zxid;
+use codec::quorum::{Direction, PeerPacket};
+use ids::{Sid, Zxid};
 use probe::Probe;
 use proto::quorum::payload::Capabilities;
 use shared::LogRoom;
 use status::roles::Mode;
+use zab::message::LinkId;
 use zab::origin::EnsembleId;
 use zab::outbox::ServingState;
 
 use super::{ZabHandler, priority};
+use crate::link::messages::MemberPort;
 use crate::mailbox::messages::{EnsembleView, ToFrontend, ToReplica};
 use crate::replica::clients::Clients;
 use crate::replica::clients::forwarded::ForwardedOp;
@@ -34,6 +36,29 @@ use crate::replica::state::{ReplicaState, Term};
 const CLAIMS_PER_PACKET: usize = 4096;
 
 impl ZabHandler<'_> {
+    /// Connects to the leader's quorum port.
+    pub(super) fn dial_leader(&mut self, to: Sid, link: LinkId) {
+        let Some(address) = self.member.address_of(to).cloned() else {
+            return self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
+        };
+        let connections = &mut self.member.connections;
+        let dial = connections.dial(to, MemberPort::Quorum, address.host, address.quorum_port);
+        let connection = connections.add(dial.socket, link, Direction::FromLeader, dial.name);
+        connection.sid = Some(to);
+
+        self.zab.redial.dial(to, dial.socket, dial.command);
+        self.dial_leader_if_due();
+    }
+
+    /// Passes the dial to the link role once its backoff has ended, unless its term has ended first.
+    pub(super) fn dial_leader_if_due(&mut self) {
+        if let Some((socket, command)) = self.zab.redial.take_due(self.member.clock())
+            && self.member.connections.get_mut(socket).is_some()
+        {
+            self.member.link().post(command);
+        }
+    }
+
     /// Begins the term once the tree has every transaction that was committed when this member joined the leader, and
     /// those before its barrier. The tree's zxid decides, because the frontend may not have applied an announced
     /// transaction yet.
