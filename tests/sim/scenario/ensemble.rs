@@ -491,10 +491,15 @@ impl SimEnsemble {
 
     /// Returns whether a server has logged `text`. The run must have been started [with its log](Seed::with_log).
     pub(crate) fn has_logged(&self, node: NodeId, text: &str) -> bool {
+        self.count_logged(node, text) > 0
+    }
+
+    /// Returns how often a server [has logged](SimEnsemble::has_logged) `text`.
+    pub(crate) fn count_logged(&self, node: NodeId, text: &str) -> usize {
         let run = self.run.borrow();
         let name = format!(" n{node} ");
-        let mut lines = run.world.trace().tail(usize::MAX);
-        lines.any(|line| line.contains(&name) && line.contains(text))
+        let lines = run.world.trace().tail(usize::MAX);
+        lines.filter(|line| line.contains(&name) && line.contains(text)).count()
     }
 
     /// Asserts that a server [has logged](SimEnsemble::has_logged) `text`.

@@ -7,10 +7,12 @@
 #![allow(clippy::print_stdout, reason = "not part of the product")]
 
 mod ensemble;
+mod lists;
 mod observer;
 mod request;
 mod stream;
 
+mod admission;
 mod applications;
 mod blips;
 mod client_limits;

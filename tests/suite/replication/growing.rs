@@ -1,4 +1,5 @@
-//! Growing from a standalone server to an ensemble of one, and from there to three members, as documented.
+//! Growing from a standalone server to an ensemble of one, and from there to three members, as documented. Also growing
+//! by a rolling restart.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
@@ -7,6 +8,7 @@ use std::time::Duration;
 use support::client::{Handshake, Session};
 use support::command::Finished;
 use support::ensemble::{Ensemble, Settings};
+use support::server::Kind;
 use support::transcript::Transcript;
 use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 
@@ -177,4 +179,45 @@ fn reconfig_explains_its_refusals_and_allows_a_single_voter() {
     });
     reconfig(&ensemble, &["--remove", "2", "--dry-run"]).expect_success("a dry run");
     reconfig(&ensemble, &["--remove", "2"]).expect_success("back to one voter");
+}
+
+/// Without `reconfigEnabled`, our leader refuses the new servers until a voter lists them. A ZooKeeper voter with the new
+/// list joins only a leader that three servers follow.
+#[test]
+#[ignore = "needs other programs"]
+fn a_mixed_ensemble_grows_from_three_to_five_by_a_rolling_restart() {
+    const ADDED: [usize; 2] = [3, 4];
+    let zookeeper = Kind::ZooKeeper395;
+    let kinds = [zookeeper.clone(), under_test(), under_test(), zookeeper, under_test()];
+    let mut ensemble = Ensemble::prepare(&kinds, Settings::new().quorum_bootstrap());
+    for index in 0..3 {
+        ensemble.change_settings(index, |settings| settings.without("server.4").without("server.5"));
+    }
+    ensemble.spawn(1);
+    ensemble.restart(2);
+    ensemble.restart(0);
+    let created = ensemble.session(0).create("/kept", b"", PERSISTENT);
+    created.expect("it serves");
+
+    let leader = ensemble.wait_for_leader();
+    for index in ADDED {
+        ensemble.spawn(index);
+        let refusal = format!("refusing server {}", index + 1);
+        ensemble.member(leader).wait_for_log(&refusal);
+        assert_eq!(ensemble.mode(index), None);
+    }
+
+    for index in 0..3 {
+        ensemble.terminate(index);
+        for added in ADDED {
+            let line = ensemble.line_without_client(added);
+            let (key, value) = line.split_once('=').expect("a line has a key");
+            ensemble.change_settings(index, |settings| settings.line(key, value));
+        }
+        ensemble.restart(index);
+        ensemble.wait_for_agreement();
+    }
+    for index in ADDED {
+        assert!(ensemble.session(index).get("/kept", false).is_ok());
+    }
 }

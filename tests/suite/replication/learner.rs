@@ -65,7 +65,10 @@ fn connect_as_observer(leader: SocketAddr, sid: u64) -> TcpStream {
 #[test]
 fn a_leader_limits_concurrent_state_transfers_to_observers() {
     let kinds = [under_test(), under_test(), under_test()];
-    let ensemble = Ensemble::start(&kinds, Settings::new().line("leader.maxConcurrentSnapSyncs", 1));
+    let settings = Settings::new()
+        .line("leader.maxConcurrentSnapSyncs", 1)
+        .line("reconfigEnabled", true);
+    let ensemble = Ensemble::start(&kinds, settings);
     let leader = ensemble.wait_for_agreement();
     let address = ensemble.quorum_address(leader);
 

@@ -345,7 +345,9 @@ fn identity_transcript(ensemble: &Ensemble, leader: usize) -> Vec<String> {
 fn identities_forwarded_by_java_members_are_honored() {
     let kinds = [Kind::ZooKeeper395, under_test(), under_test()];
     let provider = |name: &str| format!("org.apache.zookeeper.server.auth.{name}AuthenticationProvider");
+    // Our leader admits the unlisted observer only with `reconfigEnabled`.
     let settings = Settings::new()
+        .line("reconfigEnabled", true)
         .property("zookeeper.authProvider.1", provider("SASL"))
         .property("zookeeper.authProvider.x509", provider("X509"));
     let mut ensemble = Ensemble::start(&kinds, settings);

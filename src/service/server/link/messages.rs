@@ -95,9 +95,18 @@ pub enum ObserverRoute {
     Refuse,
     /// This member leads, so the replica gets the connection.
     Serve,
-    /// This member follows the leader at this address, and relays the connection to it. The replica sets another route
+    /// This member follows a leader, and relays the connection to it. The replica sets another route
     /// between the `Relay` routes of two terms, and that ends the relays of the earlier term.
-    Relay(Box<MemberAddress>),
+    Relay(Box<ObserverRelay>),
+}
+
+/// Where a follower relays observers, and which ones.
+#[derive(Clone, Debug)]
+pub struct ObserverRelay {
+    /// The leader's address.
+    pub leader: MemberAddress,
+    /// The only ids that are relayed, or `None` with `reconfigEnabled`. A ZooKeeper leader would admit any id.
+    pub listed: Option<Vec<Sid>>,
 }
 
 /// The monotonic time of the replica's last tick that has reached the link role. It stops advancing while the replica

@@ -5,15 +5,16 @@
 //! depends on.
 //!
 //! Invariant: the leader receives nothing from a peer that has not passed the TLS and SASL checks of the quorum port,
-//! or whose first packet is not OBSERVERINFO. A relay buffers only the bytes of one read in each direction, and ends
-//! when this member stops following the leader.
+//! or whose first packet is not OBSERVERINFO. Without `reconfigEnabled`, only listed ids are relayed. A relay buffers
+//! only the bytes of one read in each direction, and ends when this member stops following the leader.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures_lite::future;
+use ids::Sid;
 use net::buffer::Blocks;
 use net::conn::{Connection, Flushed};
 use proto::quorum::kind;
@@ -29,6 +30,10 @@ use super::{LinkError, ObserverMasterSettings};
 
 /// The maximum size of one read.
 const READ_LEN_MAX: usize = 64 << 10;
+/// The offset of the server id in OBSERVERINFO. It follows the packet's kind, its zxid and the length of its data.
+const SID_OFFSET: usize = 16;
+/// The end of that id.
+const SID_END: usize = SID_OFFSET + size_of::<u64>();
 
 /// The connections of the observer master port.
 pub(super) struct ObserverMaster {
@@ -74,31 +79,36 @@ impl ObserverMaster {
         match route {
             ObserverRoute::PortClosed | ObserverRoute::Refuse => Ok(None),
             ObserverRoute::Serve => Ok(Some(received)),
-            ObserverRoute::Relay(leader) => {
+            ObserverRoute::Relay(relay) => {
+                if let Some(listed) = &relay.listed {
+                    check_listed(&received, listed)?;
+                }
                 let hangup = self.new_hangup();
-                future::or(hangup.wait(), self.relay(observer, received, &leader, blocks)).await;
+                future::or(hangup.wait(), self.relay(observer, received, &relay.leader, blocks)).await;
                 Ok(None)
             }
         }
     }
 
-    /// Returns the start of an observer's first packet, or `None` if the peer closes first, as a TCP health check does.
+    /// Returns an observer's first packet at least up to its id, or `None` if the peer closes first, as a TCP health check
+    /// does.
     async fn identify(&self, observer: &Connection, blocks: &Blocks) -> Result<Option<Bytes>, LinkError> {
         const OBSERVER_INFO: [u8; 4] = kind::OBSERVER_INFO.to_be_bytes();
         let mut received = BytesMut::from(self.peers.admit(MemberPort::Quorum, observer, blocks).await?);
-        while received.len() < OBSERVER_INFO.len() {
+        loop {
+            if received.first_chunk().is_some_and(|kind| *kind != OBSERVER_INFO) {
+                let reason = "observerMasterPort accepts only observers: check the peer's port, sslQuorum and \
+                              quorum.auth settings";
+                return Err(reason.into());
+            }
+            if received.len() >= SID_END {
+                return Ok(Some(received.freeze()));
+            }
             match observer.receive_bytes(blocks, READ_LEN_MAX).await? {
                 piece if piece.is_empty() => return Ok(None),
                 piece => received.extend_from_slice(&piece),
             }
         }
-
-        if !received.starts_with(&OBSERVER_INFO) {
-            let reason = "observerMasterPort accepts only observers: check the peer's port, sslQuorum and \
-             quorum.auth settings";
-            return Err(reason.into());
-        }
-        Ok(Some(received.freeze()))
     }
 
     /// Returns the notification that ends a new relay, and forgets those of relays that have ended.
@@ -152,6 +162,19 @@ impl ObserverMaster {
         };
         Ok((connection, received))
     }
+}
+
+/// Fails unless the id in `observer_info` is one of the `listed` ones.
+fn check_listed(observer_info: &[u8], listed: &[Sid]) -> Result<(), LinkError> {
+    let sid = (&observer_info[SID_OFFSET..SID_END]).get_u64();
+    if listed.contains(&Sid::new(sid)) {
+        return Ok(());
+    }
+    let reason = format!(
+        "the observer is not in the member list, and reconfigEnabled is off. To admit it, add its line server.{sid} to the \
+         zoo.cfg of the voters, and restart them one at a time"
+    );
+    Err(reason.into())
 }
 
 /// Sends `piece` and then the rest of `from`. It reads the next piece only when the previous one is sent.

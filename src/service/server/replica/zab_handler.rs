@@ -7,6 +7,7 @@
 //! exception is shutdown: the peer of an ensemble's only voter can elect itself again after the log has ended, but the
 //! replica then stays `Looking`.
 
+mod admission;
 mod arrivals;
 mod election_port;
 mod event_log;
@@ -373,7 +374,12 @@ impl ZabHandler<'_> {
         if let ZabEvent::Healed = event {
             self.zab.shared.observations.set_damaged(false);
         }
-        event_log::log_event(event);
+        let admission = self.zab.election.admission();
+        admission.on_event(event);
+        // A refused server would repeat the same events every second. It logs the refusal instead.
+        if admission.refused_by().is_none() {
+            event_log::log_event(event);
+        }
         if let ZabEvent::Elected { .. } = event {
             self.while_looking(|waiting| waiting.end_read_only());
         }

@@ -5,9 +5,14 @@ use zab::config::MemberAddress;
 
 use super::*;
 use crate::link::ObserverMasterSettings;
-use crate::link::messages::ObserverRoute;
+use crate::link::messages::{ObserverRelay, ObserverRoute};
 
-const OBSERVER_INFO_START: &[u8] = &kind::OBSERVER_INFO.to_be_bytes();
+/// OBSERVERINFO up to the end of the server id, which is 0.
+const OBSERVER_INFO_START: &[u8] = &{
+    let mut start = [0; 24];
+    start[3] = kind::OBSERVER_INFO.to_be_bytes()[3];
+    start
+};
 
 /// What ends a relay.
 #[derive(Clone, Copy, PartialEq)]
@@ -48,11 +53,12 @@ async fn voter(settings: LinkSettings, route: ObserverRoute) -> Member {
 
 fn relay_to(leader: &Member) -> ObserverRoute {
     let quorum_port = leader.address(MemberPort::Quorum).port();
-    ObserverRoute::Relay(Box::new(MemberAddress {
+    let leader = MemberAddress {
         host: "127.0.0.1".into(),
         quorum_port,
         election_port: 1,
-    }))
+    };
+    ObserverRoute::Relay(Box::new(ObserverRelay { leader, listed: None }))
 }
 
 /// Connects a new observer to `voter`, and sends its `first` bytes.

@@ -20,11 +20,11 @@ use ids::{Sid, Zxid};
 use proto::record::ReconfigRequest;
 use tree::code::Code;
 use zab::change::{ChangeError, MembershipChange};
-use zab::config::{EnsembleConfig, MemberSpec};
+use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
 use zab::outbox::ServingState;
 
 use super::Member;
-use crate::link::messages::{ObserverRoute, ToLink};
+use crate::link::messages::{ObserverRelay, ObserverRoute, ToLink};
 use crate::mailbox::messages::ToLog;
 use crate::replica::log_port::LogPort;
 
@@ -143,11 +143,19 @@ impl Member {
             ServingState::Idle | ServingState::HandingOver => ObserverRoute::Refuse,
             ServingState::Leading { .. } => ObserverRoute::Serve,
             ServingState::Learning { leader, .. } => match self.address_of(leader) {
-                Some(address) => ObserverRoute::Relay(Box::new(address.clone())),
+                Some(address) => ObserverRoute::Relay(Box::new(self.relay_to(address))),
                 None => ObserverRoute::Refuse,
             },
         };
         self.link().post(ToLink::RouteObservers(route));
+    }
+
+    fn relay_to(&self, leader: &MemberAddress) -> ObserverRelay {
+        let is_static = !self.peer.electorate().is_dynamic();
+        ObserverRelay {
+            leader: leader.clone(),
+            listed: is_static.then(|| self.config.members().keys().copied().collect()),
+        }
     }
 
     /// Logs a configuration change.

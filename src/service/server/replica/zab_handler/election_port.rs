@@ -33,6 +33,7 @@ use zab::election_conns::{DialAddress, DialTiming, ElectionConnAction, ElectionC
 use zab::origin::DataOrigin;
 use zab::vote::{Notification, PeerState};
 
+use super::admission::Admission;
 use super::event_log::abstention_advice;
 use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, Reached, SocketId, ToLink};
@@ -64,6 +65,7 @@ pub(crate) struct ElectionPort {
     /// The manager's dials that wait for the end of that check.
     postponed_dials: BTreeMap<Sid, DialAddress>,
     deliveries: Deliveries,
+    admission: Admission,
     wait_report: WaitReport,
 }
 
@@ -100,8 +102,14 @@ impl ElectionPort {
             check: needs_check.then(AddressCheck::new),
             postponed_dials: BTreeMap::new(),
             deliveries: Deliveries::default(),
+            admission: Admission::new(),
             wait_report: WaitReport::new(Arc::clone(shared)),
         }
+    }
+
+    /// Returns the admission of learners, which depends on the notifications of this port.
+    pub(super) fn admission(&mut self) -> &mut Admission {
+        &mut self.admission
     }
 
     /// Whether a message from the link role concerns this port.
@@ -214,8 +222,12 @@ impl ElectionPort {
         }
     }
 
-    /// Returns what this member waits for because it has no usable data.
+    /// Returns what this member waits for, because it has no usable data or is not admitted.
     fn current_wait(&self, member: &Member) -> Option<Wait> {
+        if let Some(leader) = self.admission.refused_by() {
+            let me = member.me();
+            return Some(Wait::Admission { me, leader });
+        }
         if let Some(addresses) = self.check.as_ref().and_then(AddressCheck::destinations) {
             return Some(Wait::Address(addresses.to_vec()));
         }
@@ -524,6 +536,7 @@ impl ElectionPort {
             round = notification.round,
             "received a notification"
         );
+        self.admission.on_notification(member, from, &notification);
         member.record_implementation(from, notification.is_ringkeeper);
         member.record_password_support(from, wire.as_ref().is_some_and(allows_secret_passwords));
         member.input(|peer, clock, out| peer.on_notification(from, &notification, clock, out));

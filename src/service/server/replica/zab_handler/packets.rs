@@ -216,6 +216,15 @@ impl ZabHandler<'_> {
             self.run_actions();
             self.with_election(ElectionPort::update_looking);
         }
+        while let Some(link) = self.zab.election.admission().find_unlisted(self.member) {
+            self.refuse_learner(link);
+        }
+    }
+
+    /// Disconnects a server that no voter lists.
+    fn refuse_learner(&mut self, link: LinkId) {
+        self.zab.election.admission().refuse(self.member, link);
+        self.on_link_lost(link);
     }
 
     /// Adds an incoming quorum connection, whose peer must identify itself soon.
@@ -253,7 +262,9 @@ impl ZabHandler<'_> {
         if let Some(leader) = connection.sid.filter(|_| is_hangup || !connection.was_established) {
             self.member.connections.hints.prefer_name(leader);
         }
+        let admission = self.zab.election.admission();
         match connection.sid {
+            Some(sid) if is_hangup && admission.on_hangups(self.member.me(), sid) => {}
             Some(sid) if is_hangup => self.member.log_unreachable(sid, "quorum", address, HANGS_UP),
             Some(sid) if !connection.was_established => self.member.log_unreachable(sid, "quorum", address, reason),
             Some(sid) => tracing::info!(peer = sid.to_u64(), address, reason, "a quorum connection was closed"),
@@ -548,11 +559,15 @@ impl ZabHandler<'_> {
         {
             connection.sid = Some(hello.sid);
             connection.unidentified_since = None;
+            if !self.zab.election.admission().admits(self.member, hello.sid) {
+                return self.refuse_learner(link);
+            }
         }
 
         if let Packet::LeaderInfo { is_ringkeeper, .. } = packet {
             self.member.is_leader_ringkeeper = is_ringkeeper;
             self.passwords().on_leader_info(link);
+            self.zab.election.admission().on_admitted();
             self.zab.redial.on_reply();
         }
 

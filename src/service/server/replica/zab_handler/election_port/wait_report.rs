@@ -1,4 +1,4 @@
-//! Reports what a member without usable data waits for, in the log and in the output of `srvr`. The reports have no
+//! Reports what keeps a server from joining, in the log and in the output of `srvr`. The reports have no
 //! effect on the protocol.
 
 use std::fmt;
@@ -13,13 +13,15 @@ const WARN_AFTER_MS: i64 = 5_000;
 /// The interval between such warnings.
 const WARN_INTERVAL_MS: i64 = 60_000;
 
-/// What a member without usable data waits for.
+/// What a server that cannot join waits for.
 #[derive(PartialEq, Eq)]
 pub(super) enum Wait {
     /// The answers of these voters.
     Voters(Vec<Sid>),
     /// The end of its address check, for which these addresses are dialled.
     Address(Vec<DialAddress>),
+    /// A voter that lists the id `me`, without which `leader` refuses this server.
+    Admission { me: Sid, leader: Sid },
     /// A leader that is elected without its vote. Holds the reason and the next step, which the protocol logs itself.
     Abstention(&'static str),
 }
@@ -62,6 +64,14 @@ impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Wait::Abstention(advice) => f.write_str(advice),
+            Wait::Admission { me, leader } => write!(
+                f,
+                "the leader, member {}, does not admit this server, because its member list has no server.{}. Add that line \
+                 to the zoo.cfg of the voters, and restart them one at a time. If this server belongs to another ensemble, \
+                 correct its member list",
+                leader.to_u64(),
+                me.to_u64()
+            ),
             Wait::Voters(voters) => {
                 let names: Vec<String> = voters.iter().map(|sid| format!("member {}", sid.to_u64())).collect();
                 write!(
