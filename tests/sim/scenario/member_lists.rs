@@ -24,13 +24,24 @@ const ALL: [NodeId; 5] = [0, 1, 2, 3, 4];
 const STORED_LIST_FILE: &str = "committed-members";
 
 /// Encodes a reconfig that adds or replaces the members with these lines.
-fn add_members(lines: &[String]) -> Vec<u8> {
+pub(crate) fn add_members(lines: &[String]) -> Vec<u8> {
     reconfig(Some(&lines.join(",")), None)
 }
 
 /// Encodes a reconfig that removes the members with these ids, which are separated by commas.
 pub(crate) fn remove_members(ids: &str) -> Vec<u8> {
     reconfig(None, Some(ids))
+}
+
+/// Encodes a reconfig that replaces all members with those in these lines.
+pub(crate) fn replace_members(lines: &[String]) -> Vec<u8> {
+    let (joining, leaving) = (None, None);
+    Writer::new()
+        .buffer(joining)
+        .buffer(leaving)
+        .buffer(Some(lines.join(",").as_bytes()))
+        .long(ANY_VERSION.into())
+        .done()
 }
 
 fn reconfig(joining: Option<&str>, leaving: Option<&str>) -> Vec<u8> {
@@ -44,7 +55,7 @@ fn reconfig(joining: Option<&str>, leaving: Option<&str>) -> Vec<u8> {
 }
 
 /// Returns the list that a server gives to its clients.
-fn served_list(ensemble: &SimEnsemble, node: NodeId) -> String {
+pub(crate) fn served_list(ensemble: &SimEnsemble, node: NodeId) -> String {
     let mut session = ensemble.session(node);
     let (data, _) = session
         .get("/zookeeper/config", NO_WATCH)

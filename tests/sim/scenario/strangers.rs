@@ -1,13 +1,18 @@
-//! A server without data joins only if its address in the member list leads to it.
+//! A server without data votes only if its address in the member list leads to it.
 //!
 //! A *stranger* is an empty server on another host that has a member's id and the ensemble's member list, as when a
 //! manifest is applied to the wrong namespace.
 
 use std::ops::Range;
 
-use super::ensemble::{Settings, SimEnsemble};
+use support::wire::opcode;
+
+use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::lists::{assert_all_have, list_of, prepare_reconfigurable, spawn_with, start_with};
+use super::member_lists::add_members;
 use super::request::{NO_WATCH, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
+use sim::ensemble::line;
 use sim::faults::Fault;
 use sim::faults::damage::has_adopted_epoch;
 use sim::network::NodeId;
@@ -149,11 +154,55 @@ fn a_wiped_member_with_a_new_address_joins_once_dns_has_it() {
             ensemble.run_for(20 * SECOND);
             assert!(!ensemble.disk(node, has_adopted_epoch));
             ensemble.assert_logged(node, WAITS_FOR_ADDRESS);
+            ensemble.assert_logged(node, "file named initialize");
 
             ensemble.lift(stale_name);
             // A dial to the old address may have to time out first.
             let took = ensemble.wait_until_serving(&[node]);
             assert!(took < 8 * SECOND, "n{node} took {took} µs");
         }
+    });
+}
+
+#[test]
+fn a_stranger_with_a_voters_id_gains_nothing_by_listing_itself_as_an_observer() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = prepare(seed);
+        ensemble.restart(&MEMBERS);
+        ensemble.kill(&[2]);
+
+        spawn_with(&mut ensemble, &[STRANGERS[2]], &list_of(&[0, 1], &[2]));
+        ensemble.run_for(INIT_LIMIT);
+        assert_never_joined(&ensemble, STRANGERS[2]);
+        ensemble.assert_logged(STRANGERS[2], WAITS_FOR_ADDRESS);
+    });
+}
+
+#[test]
+fn a_stranger_with_an_observers_id_leaves_when_that_id_gets_a_vote() {
+    const OBSERVER: NodeId = 2;
+    const STRANGER: NodeId = STRANGERS[OBSERVER];
+    for_seeds(SEEDS, |seed| {
+        let list = list_of(&[0, 1], &[OBSERVER]);
+        let mut ensemble = prepare_reconfigurable(seed, MEMBERS.len(), STRANGERS.len());
+        // The checks identify a member by its host.
+        ensemble.allow_data_loss();
+        start_with(&mut ensemble, &[0, 1, STRANGER], &list);
+
+        let promotion = add_members(&[line(OBSERVER, "participant")]);
+        let promoted = ensemble.session(0).call(opcode::RECONFIG, &promotion);
+        promoted.expect("two of the three voters run");
+        ensemble.create(0, "/promoted", b"");
+        ensemble.run_for(10 * SECOND);
+        assert!(ensemble.find_in_log(STRANGER, "/promoted").is_none());
+        assert!(ensemble.four_letter(STRANGER, "srvr").contains(WAITS_FOR_ADDRESS));
+
+        ensemble.kill(&[1]);
+        ensemble.run_for(INIT_LIMIT);
+        assert!(ensemble.status().iter().all(|status| !status.is_serving));
+
+        ensemble.restart(&[1, OBSERVER]);
+        assert_all_have(&ensemble, &MEMBERS, "/promoted");
+        assert!(!ensemble.status()[STRANGER].is_serving);
     });
 }

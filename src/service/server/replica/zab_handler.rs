@@ -308,6 +308,7 @@ impl ZabHandler<'_> {
                 member.save_committed_config(self.db.log(), SaveUrgency::IfRoom);
                 member.set_config(&committed);
                 member.update_lease();
+                zab.election.obey_check(member);
                 zab.election.drive(member, |manager, clock, out| {
                     manager.on_config(&committed, proposed.as_deref(), clock, out);
                 });

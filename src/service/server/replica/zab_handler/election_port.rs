@@ -9,7 +9,7 @@
 //!
 //! DNS can be stale, so the port also finds out where the members are (`route`), and dials them there.
 //!
-//! A server without data has no connection to a member until it knows that its own address leads to it (`address_check`).
+//! A server without data does not vote until it knows that its own address leads to it (`address_check`).
 
 mod address_check;
 mod connection;
@@ -62,7 +62,7 @@ pub(crate) struct ElectionPort {
     hello_ms: i64,
     /// `None` if this member needs no address check, or has passed it.
     check: Option<AddressCheck>,
-    /// The manager's dials that wait for the end of that check.
+    /// The manager's dials that wait while that check holds this member back.
     postponed_dials: BTreeMap<Sid, DialAddress>,
     deliveries: Deliveries,
     admission: Admission,
@@ -129,6 +129,7 @@ impl ElectionPort {
             && check.owns(message.socket())
         {
             check.on_link(member, &message, &mut self.deliveries);
+            self.obey_check(member);
             return None;
         }
         match message {
@@ -186,6 +187,7 @@ impl ElectionPort {
             Some(check) => check.on_tick(member),
             None => {}
         }
+        self.obey_check(member);
         let wait = self.current_wait(member);
         self.wait_report.update(wait, member.clock());
     }
@@ -213,13 +215,41 @@ impl ElectionPort {
         result
     }
 
+    /// Returns whether the address check keeps this member out of elections and new terms.
+    pub(super) fn is_held_back(&self, member: &Member) -> bool {
+        self.check.as_ref().is_some_and(|check| check.holds_back(member))
+    }
+
+    /// Starts the postponed dials, or closes the connections to the members if the address check holds this one back.
+    pub(super) fn obey_check(&mut self, member: &mut Member) {
+        if !self.is_held_back(member) {
+            for (sid, address) in std::mem::take(&mut self.postponed_dials) {
+                self.dial(member, sid, address);
+            }
+            return;
+        }
+
+        let sockets: Vec<SocketId> = self.connections.keys().copied().collect();
+        for socket in sockets {
+            let dial = self
+                .connections
+                .get_mut(&socket)
+                .and_then(|connection| connection.dial.take());
+            let is_of_member = self.manager.sid_of(conn_of(socket)).is_some_and(|sid| !is_token(sid));
+            if dial.is_some() || is_of_member {
+                self.close(member, socket);
+            }
+            if let Some(Dial { sid, address, .. }) = dial {
+                self.postponed_dials.insert(sid, address);
+            }
+        }
+    }
+
     /// Ends the address check, and starts the dials that have waited for it.
     fn pass_check(&mut self, member: &mut Member) {
         let Some(check) = self.check.take() else { return };
         check.end(member);
-        for (sid, address) in std::mem::take(&mut self.postponed_dials) {
-            self.dial(member, sid, address);
-        }
+        self.obey_check(member);
     }
 
     /// Returns what this member waits for, because it has no usable data or is not admitted.
@@ -228,7 +258,10 @@ impl ElectionPort {
             let me = member.me();
             return Some(Wait::Admission { me, leader });
         }
-        if let Some(addresses) = self.check.as_ref().and_then(AddressCheck::destinations) {
+        if let Some(addresses) = self.check.as_ref().and_then(AddressCheck::destinations)
+            && self.is_held_back(member)
+            && member.peer().leader().is_none()
+        {
             return Some(Wait::Address(addresses.to_vec()));
         }
         if let Some(event) = member.peer().abstention_event() {
@@ -305,7 +338,7 @@ impl ElectionPort {
 
     fn run_action(&mut self, member: &mut Member, action: ElectionConnAction) {
         match action {
-            ElectionConnAction::Dial { sid, address } if self.check.is_some() => {
+            ElectionConnAction::Dial { sid, address } if self.is_held_back(member) => {
                 self.postponed_dials.insert(sid, address);
             }
             ElectionConnAction::Dial { sid, address } => self.dial(member, sid, address),
@@ -450,14 +483,14 @@ impl ElectionPort {
         Ok(Some(self.on_frame(member, socket, body)))
     }
 
-    /// Passes an incoming connection to the manager. During the address check, only the queries of others get that far.
+    /// Passes an incoming connection to the manager. While this member is held back, only queries get that far.
     fn on_introduced(&mut self, member: &mut Member, socket: SocketId, sid: Sid, advertised: Vec<DialAddress>) {
         match &self.check {
             Some(check) if sid == check.token() => {
                 self.close(member, socket);
                 self.pass_check(member);
             }
-            Some(_) if !is_token(sid) => self.close(member, socket),
+            Some(check) if !is_token(sid) && check.holds_back(member) => self.close(member, socket),
             Some(_) | None => self.drive(member, |manager, clock, out| {
                 manager.on_accepted(conn_of(socket), sid, advertised, clock, out);
             }),

@@ -38,7 +38,8 @@ const CLAIMS_PER_PACKET: usize = 4096;
 impl ZabHandler<'_> {
     /// Connects to the leader's quorum port.
     pub(super) fn dial_leader(&mut self, to: Sid, link: LinkId) {
-        let Some(address) = self.member.address_of(to).cloned() else {
+        let may_join = !self.zab.election.is_held_back(self.member);
+        let Some(address) = self.member.address_of(to).filter(|_| may_join).cloned() else {
             return self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
         };
         let connections = &mut self.member.connections;

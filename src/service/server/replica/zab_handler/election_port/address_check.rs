@@ -9,10 +9,18 @@
 //! ZooKeeper and Ringkeeper up to 0.5.0 deliver nothing, but they reply with their member list. This server then delivers
 //! the token itself.
 //!
-//! Invariant: until the check has passed, this server has no election connection under its own id, or to a member. It
-//! therefore neither votes nor learns of a leader.
+//! The check guards only votes. A server may join without it if both its own list and the voters' replies give it no
+//! vote. The check then pauses, and resumes when a `reconfig` makes the server a voter. The server keeps a link to its
+//! leader that it has at that moment: an operator may publish a pod's name only after that `reconfig`, which may need the
+//! pod's ACK.
+//!
+//! Invariant: while the check [holds the server back](AddressCheck::holds_back), the server has no election connection
+//! under its own id or to a member, and dials no leader. It therefore neither votes nor promises an epoch to another leader.
+//!
+//! The check is not stored, so a server that restarts with data needs none.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use codec::election::{delivers_tokens, encode_address_query, new_token};
@@ -47,7 +55,17 @@ struct Voter {
     attempts: u32,
     /// Why the last query got no reply, if it got none.
     failure: Option<Failure>,
+    /// The role in the list of its reply, unless the last query got none.
+    listed_as: Option<Role>,
     not_before: Millis,
+}
+
+/// The role of this server in a member list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Voter,
+    /// It is an observer, or is not listed.
+    NonVoter,
 }
 
 /// A query in progress.
@@ -94,6 +112,16 @@ impl AddressCheck {
         is_only_voter || self.destinations().is_some_and(<[DialAddress]>::is_empty)
     }
 
+    /// Returns whether this server must stay out of its ensemble, because its id may have a vote.
+    pub(super) fn holds_back(&self, member: &Member) -> bool {
+        let electorate = member.peer().electorate();
+        let votes_in = |list: &Arc<EnsembleConfig>| Role::of(member.me(), list) == Role::Voter;
+        let votes = votes_in(electorate.committed()) || electorate.proposed().is_some_and(votes_in);
+
+        let is_listed_as = |role| self.voters.values().any(|voter| voter.listed_as == Some(role));
+        votes || is_listed_as(Role::Voter) || !is_listed_as(Role::NonVoter)
+    }
+
     /// Returns whether `socket` carries a query.
     pub(super) fn owns(&self, socket: SocketId) -> bool {
         self.voter_on(socket).is_some()
@@ -104,12 +132,13 @@ impl AddressCheck {
         let now = member.clock();
         let mut others = member.config().voters().clone();
         others.remove(&member.me());
+        let is_paused = !self.holds_back(member);
         for sid in others {
             let voter = self.voters.entry(sid).or_default();
             let reply_by = voter.query.as_ref().and_then(|query| query.reply_by);
             if reply_by.is_some_and(|deadline| now >= deadline) {
                 voter.end_query(member, Some(Failure::Unanswered));
-            } else if voter.query.is_none() && now >= voter.not_before {
+            } else if !is_paused && voter.query.is_none() && now >= voter.not_before {
                 voter.begin_query(member, sid);
             }
         }
@@ -137,7 +166,7 @@ impl AddressCheck {
             FromLink::Closed { reason, .. } => voter.on_closed(member, sid, reason),
             FromLink::Bytes(_, bytes, _) => {
                 if let Some(reply) = voter.on_bytes(member, bytes) {
-                    self.on_reply(member, &reply, deliveries);
+                    self.on_reply(member, sid, &reply, deliveries);
                 }
             }
             FromLink::Accepted { .. } | FromLink::Drained(_) | FromLink::Advanced(_) => {}
@@ -157,18 +186,30 @@ impl AddressCheck {
         Some(*sid)
     }
 
-    /// Handles the body of a voter's notification. It is ignored unless it has a valid member list.
-    fn on_reply(&mut self, member: &mut Member, body: &[u8], deliveries: &mut Deliveries) {
+    /// Handles the body of a notification from the voter `sid`. It is ignored unless it has a valid member list.
+    fn on_reply(&mut self, member: &mut Member, sid: Sid, body: &[u8], deliveries: &mut Deliveries) {
         let Ok(reply) = decode_notification(body) else { return };
         let Some(Ok(list)) = reply.config.as_deref().map(EnsembleConfig::parse) else {
             return;
         };
+
+        self.voters.entry(sid).or_default().listed_as = Some(Role::of(member.me(), &list));
 
         let addresses = destinations(election_addresses(member.own_spec()), &list, member.me());
         if !delivers_tokens(&reply) {
             deliveries.begin(member, self.token, &addresses);
         }
         self.destinations = Some(addresses);
+    }
+}
+
+impl Role {
+    fn of(me: Sid, list: &EnsembleConfig) -> Role {
+        if list.voters().contains(&me) {
+            Role::Voter
+        } else {
+            Role::NonVoter
+        }
     }
 }
 
@@ -251,6 +292,9 @@ impl Voter {
 
     fn back_off(&mut self, now: Millis, failure: Option<Failure>) {
         self.failure = failure;
+        if failure.is_some() {
+            self.listed_as = None;
+        }
         self.not_before = now.plus(DialTiming::default().delay_ms(self.attempts));
         self.attempts = self.attempts.wrapping_add(1);
     }

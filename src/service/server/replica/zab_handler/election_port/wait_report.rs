@@ -89,9 +89,10 @@ impl fmt::Display for Wait {
                     .collect();
                 write!(
                     f,
-                    "this server has no data, and does not join until its address in the member list leads to it ({}). If \
-                     another server has that address, correct this server's myid or member list. Otherwise check DNS and \
-                     any firewall",
+                    "this server has started without data, and does not join until its address in the member list leads to \
+                     it ({}). If another server has that address, correct this server's myid or member list. Otherwise check \
+                     DNS and any firewall. If NAT prevents this check, put an empty file named initialize into this server's \
+                     dataDir, and restart it while the ensemble has a leader",
                     names.join(" or ")
                 )
             }
