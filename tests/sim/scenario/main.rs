@@ -19,6 +19,7 @@ mod client_limits;
 mod closing;
 mod contact;
 mod data_limit;
+mod deployments;
 mod digests;
 mod disk_space;
 mod durability;

@@ -1,0 +1,64 @@
+//! The first start of an ensemble with a fixed member list.
+
+use super::{THREE, unpublish, with_wildcard};
+use crate::ensemble::{Settings, SimEnsemble};
+use crate::lists::{assert_all_have, spawn_with};
+use crate::{SEEDS, for_seeds};
+use sim::schedule::{MILLI, SECOND};
+
+/// The incubator's chart starts each pod when the previous one answers `ruok`. Without `publishNotReadyAddresses`, DNS has
+/// a pod only from then on.
+#[test]
+fn pods_that_start_one_by_one_and_get_their_names_late_create_an_ensemble() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+        for (pod, unpublished) in THREE.map(|pod| (pod, unpublish(&ensemble, pod))) {
+            ensemble.spawn(&[pod]);
+            ensemble.run_for(20 * SECOND);
+            assert_eq!(ensemble.four_letter(pod, "ruok"), "imok");
+            ensemble.lift_all(unpublished);
+        }
+        ensemble.wait_until_serving(&THREE);
+    });
+}
+
+/// Confluent's chart, Strimzi and many Compose files give each server `0.0.0.0` as its own address.
+#[test]
+fn servers_with_the_wildcard_in_their_own_lines_create_an_ensemble() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+        for node in THREE {
+            spawn_with(&mut ensemble, &[node], &with_wildcard(&THREE, node));
+        }
+        ensemble.create(0, "/created", b"");
+        assert_all_have(&ensemble, &THREE, "/created");
+    });
+}
+
+/// An Ansible role starts the service on all hosts, and its handler restarts it at once because `zoo.cfg` is new. The
+/// restart can interrupt any step of the first election.
+#[test]
+fn servers_that_all_restart_during_their_first_election_create_an_ensemble() {
+    for_seeds(2, |seed| {
+        for delay_ms in (0..200).step_by(7) {
+            let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+            ensemble.spawn(&THREE);
+            ensemble.run_for(delay_ms * MILLI);
+            ensemble.kill(&THREE);
+            ensemble.restart(&THREE);
+        }
+    });
+}
+
+/// With authentication, Bitnami's image starts the first server once to set ACLs, and then starts it again.
+#[test]
+fn the_first_server_can_restart_as_soon_as_it_has_served() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+        ensemble.spawn(&THREE);
+        ensemble.create(0, "/protected", b"");
+        ensemble.terminate(0);
+        ensemble.restart(&[0]);
+        assert_all_have(&ensemble, &THREE, "/protected");
+    });
+}
