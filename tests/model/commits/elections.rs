@@ -77,7 +77,7 @@ impl Commits {
         Some(())
     }
 
-    /// Returns the election of `leader` by `voters`, if `Leader::count_promise` and `Leader::adopt_epoch` allow it.
+    /// Returns the election of `leader` by `voters`, if `Promises::count` and `Promises::are_sufficient` allow it.
     fn election(&self, members: &[Member], leader: u8, lists: ListStage, voters: MemberSet) -> Option<Election> {
         let quorums = &self.quorums;
         let are_voters = contains(voters, leader) && voters & !quorums.voters(lists) == 0;
@@ -162,7 +162,7 @@ impl Commits {
         send_proposals(state.learner_mut(id), after);
     }
 
-    /// Commits what the returning member `id` may have committed early, as in `Leader::commit_reported`.
+    /// Commits what the returning member `id` may have committed early, as in `Broadcast::commit_reported`.
     ///
     /// Its ACK may have been lost with its previous link. The leader would then truncate a committed entry.
     fn commit_reported(&self, state: &mut Ensemble, id: u8, leader_id: u8) {

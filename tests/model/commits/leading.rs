@@ -127,7 +127,7 @@ impl Commits {
         }
     }
 
-    /// Returns whether a quorum has the next entry on disk, as in `Leader::commit`. That need not include the leader.
+    /// Returns whether a quorum has the next entry on disk, as in `Broadcast::commit`. That need not include the leader.
     fn has_quorum_for_next(&self, state: &Ensemble, id: u8) -> bool {
         let member = state.member(id);
         let Some(leader) = member.leader().filter(|_| member.committed < member.log.len()) else {

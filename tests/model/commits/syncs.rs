@@ -108,7 +108,7 @@ pub(crate) fn on_pong(leader: &mut Leader, from: u8, id: u8) {
     }
 }
 
-/// Confirms the syncs that arrived before the entry at `len` was proposed, as in `Leader::confirm_before`.
+/// Confirms the syncs that arrived before the entry at `len` was proposed, as in `Rounds::confirm_before`.
 pub(crate) fn confirm_before(leader: &mut Leader, len: u8) {
     for sync in leader.syncs.iter_mut().filter(|sync| sync.upto < len) {
         sync.partly_confirmed_by = None;

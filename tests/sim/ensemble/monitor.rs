@@ -473,7 +473,7 @@ impl ServerMonitor {
 
 /// Returns whether a server writes a snapshot, or synchronizes a learner.
 fn is_copying(replica: &Replica) -> bool {
-    let syncs_learner = |member: &Member| member.peer().handlers().any(|(_, handler)| !handler.is_serving);
+    let syncs_learner = |member: &Member| member.peer().handlers().any(|(_, handler)| !handler.is_serving());
     replica.member().is_some_and(syncs_learner) || replica.snapshots().is_writing()
 }
 

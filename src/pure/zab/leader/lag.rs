@@ -2,6 +2,9 @@
 
 use ids::{Millis, Zxid};
 
+/// How long a member may lack a proposal before it is lagging, in ms.
+pub const LAGGING_AFTER_MS: i64 = 500;
+
 /// A learner's lag behind one of the leader's positions.
 #[derive(Debug, Default)]
 pub(super) struct Lag {

@@ -10,67 +10,69 @@
 //! Invariant: the leader adopts its epoch only if every quorum of either configuration includes a member that has
 //! promised and is not ahead. No transaction that the leader lacks was therefore committed.
 
-use ids::{Epoch, Millis, Zxid};
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use ids::{Epoch, Millis, Sid, Zxid};
 use probe::Probe;
 
-use super::{HandlerStage, HistoryEnd, Leader, Phase};
-use crate::history::History;
-use crate::message::LinkId;
-use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
+use super::handler::LearnerHandler;
+use super::learners::Learners;
+use super::stage::HandlerStage;
+use super::term::Term;
+use crate::electorate::Electorate;
+use crate::outbox::CloseReason;
 use crate::settings::CONNECT_TIMEOUT_FACTOR;
 
-impl Leader {
-    /// Handles a learner's ACKEPOCH, which reports its `last` zxid and, unless the promise is repeated, its epoch.
-    pub(super) fn on_promise(
-        &mut self,
-        history: &mut History,
-        link: LinkId,
-        last: Zxid,
-        current_epoch: Option<Epoch>,
-        out: &mut Outbox,
-    ) {
-        // A last zxid of -1 means that the learner cannot read its history, or has none and may not start empty.
-        let abstains = last.to_wire() < 0;
-        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
-        handler.stage = HandlerStage::Promised;
-        if abstains && handler.is_ringkeeper {
-            // Treat an abstaining Ringkeeper learner as having an empty log. It sends -1 only if it is empty, so it can
-            // be synchronised like any other empty learner. Its promise is still not counted.
-            handler.last = Zxid::ZERO;
-            handler.current_epoch = Some(Epoch::default());
-        } else {
-            handler.last = last;
-            handler.current_epoch = current_epoch;
-        }
+/// How far a member's history reaches. A more recent history compares as greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct HistoryEnd {
+    pub(super) current_epoch: Epoch,
+    pub(super) last: Zxid,
+}
 
-        if self.phase != Phase::AwaitingPromises {
-            // The epoch already has its quorum.
-            self.begin_sync(history, link, out);
-        } else if let Some(current_epoch) = current_epoch
-            && !abstains
-        {
-            self.count_promise(history, link, current_epoch, out);
-        }
+/// The promises of one epoch.
+#[derive(Debug, Default)]
+pub(super) struct Promises {
+    /// The voters whose promises count.
+    promised: BTreeSet<Sid>,
+    /// The joiners in `promised` whose history is newer than the leader's.
+    joiners_ahead: BTreeSet<Sid>,
+    /// The voters whose promise is lost, each with the time at which the leader learned that.
+    lost: BTreeMap<Sid, Millis>,
+}
+
+impl Promises {
+    /// Returns the voters whose promises count.
+    pub(super) fn voters(&self) -> &BTreeSet<Sid> {
+        &self.promised
     }
 
-    /// Counts a voter's promise. A learner that is ahead of this leader is disconnected, unless it is a joiner.
-    fn count_promise(&mut self, history: &mut History, link: LinkId, current_epoch: Epoch, out: &mut Outbox) {
-        let handler = &self.handlers[&link];
-        let sid = handler.sid;
-        let is_voter = !handler.is_observer && self.electorate.is_voter(sid);
+    /// Counts the promise of the leader `me`, which has saved the epoch as accepted.
+    pub(super) fn count_own(&mut self, me: Sid) {
+        self.promised.insert(me);
+    }
 
-        let theirs = HistoryEnd {
-            current_epoch,
-            last: handler.last,
-        };
-        if theirs > self.elected_with {
-            let is_joiner = is_voter && !self.electorate.committed().verifier().is_voter(sid);
+    /// Counts the promise of a learner whose history ends at `theirs`, if it is a voter.
+    ///
+    /// # Errors
+    /// If the learner must be disconnected, because it is ahead of `ours` and is not a joiner.
+    pub(super) fn count(
+        &mut self,
+        handler: &LearnerHandler,
+        theirs: HistoryEnd,
+        ours: HistoryEnd,
+        electorate: &Electorate,
+    ) -> Result<(), CloseReason> {
+        let sid = handler.sid;
+        let is_voter = handler.is_voter(electorate);
+        if theirs > ours {
+            let is_joiner = is_voter && !electorate.committed().verifier().is_voter(sid);
             if !is_joiner {
                 Probe::LearnerAheadOfLeader.reach();
                 if is_voter {
-                    self.lost_promises.insert(sid, handler.heard);
+                    self.lost.insert(sid, handler.heartbeat.heard());
                 }
-                return self.close(link, CloseReason::Ahead, out);
+                return Err(CloseReason::Ahead);
             }
             Probe::JoinerAheadOfLeader.reach();
             self.joiners_ahead.insert(sid);
@@ -78,52 +80,41 @@ impl Leader {
 
         if is_voter {
             self.promised.insert(sid);
-            self.adopt_epoch(history, out);
         }
+        Ok(())
+    }
+
+    /// Records that `voter` has connected with this epoch already accepted. Its promise is lost unless it was counted.
+    pub(super) fn on_already_accepted(&mut self, voter: Sid, now: Millis) {
+        if !self.promised.contains(&voter) {
+            self.lost.entry(voter).or_insert(now);
+        }
+    }
+
+    /// Returns whether the leader may adopt the epoch.
+    pub(super) fn are_sufficient(&self, term: &Term) -> bool {
+        // If the members that may be ahead are a quorum, they may have committed a transaction that this leader lacks.
+        let may_be_ahead = |sid| !self.promised.contains(&sid) || self.joiners_ahead.contains(&sid);
+        term.is_quorum(&self.promised) && !term.electorate.may_be_quorum(may_be_ahead)
     }
 
     /// Returns whether the epoch cannot get its quorum without a lost promise. A voter that is still storing its promise
     /// is awaited, however slow its disk is.
-    pub(super) fn needs_lost_promise(&self, now: Millis) -> bool {
-        if self.phase != Phase::AwaitingPromises {
-            return false;
-        }
-        let Some(first_lost_at) = self.lost_promises.values().min() else {
+    pub(super) fn need_lost_one(&self, term: &Term, learners: &Learners, now: Millis) -> bool {
+        let Some(first_lost_at) = self.lost.values().min() else {
             return false;
         };
 
-        let wait_ms = self.limits.suspect_timeouts_ms(CONNECT_TIMEOUT_FACTOR);
+        let wait_ms = term.limits.suspect_timeouts_ms(CONNECT_TIMEOUT_FACTOR);
         // The members of a restored ensemble are started one by one, and a failed first term can need an operator.
-        let awaits_connections = self.origins.is_just_restored() || now < first_lost_at.plus(wait_ms);
-        let may_promise = |sid| match self.handler_of(sid) {
-            _ if self.lost_promises.contains_key(&sid) => false,
-            Some(handler) => handler.stage == HandlerStage::Promising,
+        let awaits_connections = term.origins.is_just_restored() || now < first_lost_at.plus(wait_ms);
+        let may_promise = |sid| match learners.with_id(sid) {
+            _ if self.lost.contains_key(&sid) => false,
+            Some(handler) => handler.stage() == HandlerStage::Promising,
             None => awaits_connections,
         };
-        !self
+        !term
             .electorate
             .is_quorum(|sid| self.promised.contains(&sid) || may_promise(sid))
-    }
-
-    /// Adopts the new epoch, if enough members have promised it.
-    pub(super) fn adopt_epoch(&mut self, history: &mut History, out: &mut Outbox) {
-        if self.phase != Phase::AwaitingPromises || !self.is_quorum(&self.promised) {
-            return;
-        }
-        // If the members that may be ahead are a quorum, they may have committed a transaction that this leader lacks.
-        let may_be_ahead = |sid| !self.promised.contains(&sid) || self.joiners_ahead.contains(&sid);
-        if self.electorate.may_be_quorum(may_be_ahead) {
-            return;
-        }
-
-        self.phase = Phase::SavingCurrent;
-        self.electorate.begin_versions(self.epoch);
-        self.origins.choose(&self.promised, &self.electorate);
-        out.push(Action::LogEvent(ZabEvent::EpochBegins { epoch: self.epoch }));
-        self.save_current_epoch(out);
-
-        for link in self.links_where(|handler| handler.stage == HandlerStage::Promised) {
-            self.begin_sync(history, link, out);
-        }
     }
 }

@@ -1,39 +1,76 @@
-//! Ends the term of a leader whose stalled disk holds up writes that its followers could commit.
+//! Ends the term of a leader whose disk has stalled.
 //!
 //! While the leader's log can buffer proposals, its followers commit them, and the disk has `syncLimit` to recover.
-//! Once writes must wait, it has only `suspectAfterMs`.
+//! Once writes must wait that the followers could commit, it has only `suspectAfterMs`.
 
 use ids::{Millis, Zxid};
+use probe::Probe;
 
-use super::Leader;
+use super::Resignation;
 use crate::history::History;
+use crate::settings::ZabLimits;
+
+/// The progress of an active leader's disk.
+#[derive(Debug)]
+pub(super) struct DiskProgress {
+    /// When the disk last completed a sync or had nothing to sync.
+    progress_at: Millis,
+    /// When writes last began to wait for the disk.
+    wait: Option<DiskWait>,
+}
 
 /// The start of a time in which writes wait for the local disk.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DiskWait {
+struct DiskWait {
     since: Millis,
     /// The last proposal at that time.
     last: Zxid,
 }
 
-impl Leader {
-    /// Resigns if writes have waited for `suspect_ms`, the local disk has completed no sync meanwhile, and the
-    /// followers have committed all earlier proposals without it. If their disks are as slow, the leader stays.
-    pub(crate) fn on_writes_waiting(&mut self, history: &History, now: Millis) {
-        if !self.is_active() || history.durable() >= history.last() {
-            return;
+impl DiskProgress {
+    /// Starts with a disk that has nothing to sync.
+    pub(super) fn new(now: Millis) -> DiskProgress {
+        DiskProgress {
+            progress_at: now,
+            wait: None,
+        }
+    }
+
+    /// Gives the disk its whole timeout again.
+    pub(super) fn restart_timer(&mut self, now: Millis) {
+        self.progress_at = now;
+    }
+
+    /// Resigns if the disk has had entries to sync for `syncLimit`, without completing a sync.
+    pub(super) fn check(&self, history: &History, limits: &ZabLimits, now: Millis) -> Option<Resignation> {
+        let is_stalled = history.durable() < history.last() && now.ms_since(self.progress_at) > limits.sync_ms;
+        Probe::LeaderDiskStalls.reach_if(is_stalled);
+        is_stalled.then_some("the local disk did not sync within syncLimit")
+    }
+
+    /// Resigns if writes have waited for `suspect_ms`, the disk has completed no sync meanwhile, and the followers have
+    /// `committed` all earlier proposals without it. If their disks are as slow, the leader stays.
+    pub(super) fn on_writes_waiting(
+        &mut self,
+        history: &History,
+        committed: Zxid,
+        limits: &ZabLimits,
+        now: Millis,
+    ) -> Option<Resignation> {
+        if history.durable() >= history.last() {
+            return None;
         }
 
-        let unbroken_wait = self.disk_wait.filter(|wait| wait.since >= self.disk_progress_at);
+        let unbroken_wait = self.wait.filter(|wait| wait.since >= self.progress_at);
         let wait = unbroken_wait.unwrap_or(DiskWait {
             since: now,
             last: history.last(),
         });
-        self.disk_wait = Some(wait);
+        self.wait = Some(wait);
 
-        let is_long = now >= wait.since.plus(self.limits.suspect_ms);
-        if is_long && self.committed >= wait.last && history.durable() < wait.last {
-            self.resigned = Some("writes wait for the local disk, which did not sync within ringkeeper.suspectAfterMs");
-        }
+        let is_long = now >= wait.since.plus(limits.suspect_ms);
+        let is_only_obstacle = committed >= wait.last && history.durable() < wait.last;
+        (is_long && is_only_obstacle)
+            .then_some("writes wait for the local disk, which did not sync within ringkeeper.suspectAfterMs")
     }
 }

@@ -1,10 +1,15 @@
-//! Chooses who leads next: the ranking of successors, and what a leader does that is unfit to lead.
+//! Chooses who leads next: after a reconfiguration, by priority, or instead of a leader that is unfit to lead.
 //!
 //! Invariant: every choice of a successor uses [`Rank`]. The reasons for a handover differ only in their candidates.
 
 use ids::{Millis, Sid, Zxid};
 
-use super::{Leader, LearnerHandler, Priority};
+use super::handler::LearnerHandler;
+use super::learners::Learners;
+use super::priority::Priority;
+use super::term::Term;
+use crate::config::EnsembleConfig;
+use crate::sync::SyncKind;
 
 /// How well a learner is suited to lead next. A greater rank is better, and the fields are compared in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -36,65 +41,131 @@ impl LearnerHandler {
             is_reached: self.unreached_by.is_none(),
             is_preferred: Some(self.sid) == preferred,
             priority: self.priority,
-            acked: self.acked,
+            acked: self.feed.acked(),
             sid: self.sid,
         }
     }
 
     /// Returns whether the learner would follow a successor, and acknowledge its proposals.
     pub fn can_follow_successor(&self) -> bool {
-        self.supports_handover() && !self.is_observer && self.priority != Priority::NO_SPACE
+        self.supports_handover() && !self.is_observer && !self.lacks_space()
+    }
+
+    /// Returns whether the learner can take part in a handover.
+    pub(super) fn supports_handover(&self) -> bool {
+        self.is_serving() && self.is_ringkeeper
     }
 }
 
-impl Leader {
-    /// Returns how this leader can give up leadership, if it is unfit and reports `own`. `None` means that it stays,
-    /// because the others would do no better.
-    pub(crate) fn plan_step_aside(&self, own: Priority, now: Millis) -> Option<StepAside> {
-        if !self.is_active() || self.handing_over.is_some() || self.electorate.proposed().is_some() {
+/// A leader's learners, seen as its possible successors.
+pub(super) struct Successors<'a> {
+    term: &'a Term,
+    learners: &'a Learners,
+}
+
+impl<'a> Successors<'a> {
+    /// Borrows what the choice of a successor depends on.
+    pub(super) fn new(term: &'a Term, learners: &'a Learners) -> Successors<'a> {
+        Successors { term, learners }
+    }
+
+    /// Returns the learners that can take over through a handover: voters with weight that could follow a successor
+    /// themselves, and whose quorum port no voter has failed to reach.
+    pub(super) fn candidates(&self) -> impl Iterator<Item = &'a LearnerHandler> {
+        self.learners.iter().filter(|handler| {
+            let may_lead = self.term.electorate.may_lead(handler.sid);
+            may_lead && handler.can_follow_successor() && handler.unreached_by.is_none()
+        })
+    }
+
+    /// Returns whether `successor` is a candidate that a quorum would follow. The leader reports `own`.
+    pub(super) fn can_take_over(&self, successor: Sid, own: Priority) -> bool {
+        let is_candidate = self.candidates().any(|handler| handler.sid == successor);
+        is_candidate && self.is_next_quorum(own, LearnerHandler::can_follow_successor)
+    }
+
+    /// Returns the best candidate whose priority is above `own`, and that has kept up for its `wait_ms`.
+    ///
+    /// Returns `None` during a reconfiguration, and while a handover would disconnect the clients of a ZooKeeper member
+    /// or abort a snapshot transfer.
+    pub(super) fn by_priority(&self, own: Priority, wait_ms: impl Fn(Sid) -> i64, now: Millis) -> Option<Sid> {
+        let has_java = self.learners.iter().any(|handler| !handler.is_ringkeeper);
+        let sends_snapshot = self.learners.syncs_in_progress(SyncKind::Snap) > 0;
+        if self.term.electorate.proposed().is_some() || has_java || sends_snapshot {
             return None;
         }
 
+        let has_kept_up = |handler: &LearnerHandler| match handler.steady_since() {
+            Some(since) => now >= since.plus(wait_ms(handler.sid)),
+            None => false,
+        };
+        let higher = self.candidates().filter(|handler| handler.priority > own);
+        best(higher.filter(|handler| has_kept_up(handler)))
+    }
+
+    /// Returns how an unfit leader, which reports `own`, can give up leadership. `None` means that it stays, because
+    /// the others would do no better, or a reconfiguration is in progress.
+    pub(super) fn plan_step_aside(&self, own: Priority, now: Millis) -> Option<StepAside> {
+        if self.term.electorate.proposed().is_some() {
+            return None;
+        }
+
+        let is_responsive = |handler: &LearnerHandler| handler.heartbeat.is_responsive(now);
         // Lag is no obstacle if this leader lacks space, because it may have stopped reading acknowledgements.
         let is_fitter = |handler: &LearnerHandler| {
             let is_in_step = own == Priority::NO_SPACE || handler.keeps_up(now);
-            handler.priority > own && handler.is_responsive(now) && is_in_step
+            handler.priority > own && is_responsive(handler) && is_in_step
         };
-        let can_follow = |handler: &LearnerHandler| handler.can_follow_successor() && handler.is_responsive(now);
-        if self.is_next_quorum(own, can_follow) {
-            let candidates = self.handlers.values();
-            let successor = best(candidates.filter(|handler| self.can_succeed(handler) && is_fitter(handler)))?;
-            return Some(StepAside::HandOver(successor.sid));
+        if self.is_next_quorum(own, |handler| handler.can_follow_successor() && is_responsive(handler)) {
+            return best(self.candidates().filter(|handler| is_fitter(handler))).map(StepAside::HandOver);
         }
 
-        let can_elect = |sid| {
-            self.handler_of(sid)
-                .is_some_and(|handler| !handler.is_observer && is_fitter(handler))
-        };
-        let verifier = self.electorate.committed().verifier();
+        let can_elect = |sid| self.follower(sid).is_some_and(is_fitter);
+        let verifier = self.term.electorate.committed().verifier();
         verifier.is_quorum(can_elect).then_some(StepAside::Resign)
     }
 
-    /// Returns whether the learners that `can_follow` selects are a quorum for a successor. This member, which reports
-    /// `own`, is part of that quorum unless it lacks space.
-    pub(super) fn is_next_quorum(&self, own: Priority, can_follow: impl Fn(&LearnerHandler) -> bool) -> bool {
-        let follows = |sid: Sid| match self.handler_of(sid) {
-            Some(handler) => can_follow(handler),
-            None => sid == self.me && own != Priority::NO_SPACE,
-        };
-        self.electorate.committed().verifier().is_quorum(follows)
+    /// Returns whether the other voters could elect a leader and commit without this one.
+    pub(super) fn can_replace_leader(&self, now: Millis) -> bool {
+        let is_healthy = |handler: &LearnerHandler| handler.heartbeat.is_responsive(now) && !handler.lacks_space();
+        let counts = |sid| self.follower(sid).is_some_and(is_healthy);
+        self.term.electorate.is_quorum(counts)
     }
 
-    /// Returns whether a learner can take over through a handover: it must be a voter with weight that could follow
-    /// a successor itself, and no voter may have failed to reach its quorum port.
-    pub(super) fn can_succeed(&self, handler: &LearnerHandler) -> bool {
-        let verifier = self.electorate.committed().verifier();
-        let has_weight = verifier.is_voter(handler.sid) && verifier.weight(handler.sid) > 0;
-        has_weight && handler.can_follow_successor() && handler.unreached_by.is_none()
+    /// Chooses the leader under the configuration that is proposed at `at`: this leader if possible, or else the best
+    /// of the voters that have acknowledged the change.
+    pub(super) fn designate(&self, at: Zxid) -> Sid {
+        let Term { me, electorate, .. } = self.term;
+        let proposed = electorate.proposed().expect("a configuration is proposed");
+        let own_addresses = |config: &EnsembleConfig| config.member(*me).map(|member| member.addresses.clone());
+        if proposed.voters().contains(me) && own_addresses(proposed) == own_addresses(electorate.committed()) {
+            return *me;
+        }
+
+        let can_lead = |handler: &&LearnerHandler| {
+            let votes = !handler.is_observer && proposed.voters().contains(&handler.sid);
+            votes && handler.feed.acked() >= at && proposed.verifier().weight(handler.sid) > 0
+        };
+        best(self.learners.iter().filter(can_lead)).unwrap_or(*me)
+    }
+
+    /// Returns whether the learners that `can_follow` selects are a quorum for a successor. The leader, which reports
+    /// `own`, is part of that quorum unless it lacks space.
+    fn is_next_quorum(&self, own: Priority, can_follow: impl Fn(&LearnerHandler) -> bool) -> bool {
+        let follows = |sid: Sid| match self.learners.with_id(sid) {
+            Some(handler) => can_follow(handler),
+            None => sid == self.term.me && own != Priority::NO_SPACE,
+        };
+        self.term.electorate.committed().verifier().is_quorum(follows)
+    }
+
+    fn follower(&self, sid: Sid) -> Option<&LearnerHandler> {
+        self.learners.with_id(sid).filter(|handler| !handler.is_observer)
     }
 }
 
 /// Returns the candidate with the highest rank.
-pub(super) fn best<'a>(candidates: impl Iterator<Item = &'a LearnerHandler>) -> Option<&'a LearnerHandler> {
-    candidates.max_by_key(|handler| handler.rank(None))
+fn best<'a>(candidates: impl Iterator<Item = &'a LearnerHandler>) -> Option<Sid> {
+    let handler = candidates.max_by_key(|handler| handler.rank(None))?;
+    Some(handler.sid)
 }

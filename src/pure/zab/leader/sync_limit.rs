@@ -6,30 +6,37 @@
 //!
 //! There is no queue, because a retry may find a different sync method or a different leader.
 
-use super::Leader;
+use probe::Probe;
+
+use super::learners::Learners;
+use super::term::Offer;
 use crate::message::LinkId;
-use crate::outbox::CloseReason;
+use crate::outbox::{CloseReason, Outbox};
 use crate::sync::{SyncKind, SyncPlan};
 
-impl Leader {
-    /// Returns a close reason if the learner on `link` is over the limit and must retry.
-    pub(super) fn check_sync_limit(&self, link: LinkId, plan: SyncPlan) -> Option<CloseReason> {
-        let kind = plan.kind()?;
-        let under_way = self.syncs_in_progress(kind);
-        let limit = match kind {
-            SyncKind::Diff => self.limits.diff_syncs_max,
-            SyncKind::Snap => self.limits.snap_syncs_max,
-        };
-        let is_over = self.handlers[&link].is_observer && under_way >= limit;
-        is_over.then_some(CloseReason::TooManySyncs { kind, under_way })
+impl Learners {
+    /// Takes the first step of `plan` for the learner on `link`, unless it is over the limit and must retry.
+    pub(super) fn follow_plan(&mut self, link: LinkId, plan: SyncPlan, offer: &Offer, out: &mut Outbox) {
+        if let Some(kind) = plan.kind()
+            && self.on(link).is_observer
+        {
+            let limit = match kind {
+                SyncKind::Diff => offer.term.limits.diff_syncs_max,
+                SyncKind::Snap => offer.term.limits.snap_syncs_max,
+            };
+            let under_way = self.syncs_in_progress(kind);
+            if under_way >= limit {
+                Probe::SyncLimitRejectsObserver.reach();
+                return self.close(link, CloseReason::TooManySyncs { kind, under_way }, out);
+            }
+        }
+        self.on(link).follow_plan(plan, offer, out);
     }
 
-    /// Counts the syncs of `kind` in progress. A sync ends when the learner has everything on disk.
-    fn syncs_in_progress(&self, kind: SyncKind) -> usize {
-        self.handlers
-            .values()
-            .filter(|handler| handler.sync_kind == Some(kind) && !handler.has_acked_new_leader)
-            .count()
+    /// Counts the syncs of `kind` in progress.
+    pub(super) fn syncs_in_progress(&self, kind: SyncKind) -> usize {
+        let kinds = self.iter().filter_map(|handler| handler.stage().sync_kind());
+        kinds.filter(|other| *other == kind).count()
     }
 }
 

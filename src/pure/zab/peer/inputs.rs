@@ -316,10 +316,7 @@ impl Peer {
     /// `Action::Confirmed` reports when the round is confirmed, which is before any later proposal is delivered. A
     /// round's id is valid only in the current term.
     pub fn on_own_sync(&mut self, out: &mut Outbox) -> Option<u64> {
-        match self.mode.leader_mut() {
-            Some(leader) if leader.is_active() => Some(leader.on_own_sync(self.local.history(), out)),
-            _ => None,
-        }
+        self.mode.leader_mut()?.on_own_sync(self.local.history(), out)
     }
 
     /// Starts a handover if this member leads. `leaves` is set if this member is about to stop.

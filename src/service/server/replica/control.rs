@@ -375,7 +375,7 @@ fn relay(member: &mut Member, envelope: &ControlEnvelope) -> Result<(), Refusal>
     let learner = member.peer().handlers().find(|(_, learner)| learner.sid.to_u64() == id);
     let (link, is_ringkeeper) = match (member.leader_link(), learner) {
         (Some(link), _) => (link, member.is_leader_ringkeeper),
-        (None, Some((link, learner))) if learner.is_serving => (link, learner.is_ringkeeper),
+        (None, Some((link, learner))) if learner.is_serving() => (link, learner.is_ringkeeper),
         (None, Some(_)) => return Err(Refusal::MemberCatchingUp { member: id }),
         (None, None) => return Err(Refusal::MemberDown { member: id }),
     };

@@ -68,7 +68,7 @@ impl DigestPoll {
         check: DigestCheck,
     ) -> Result<(), Diverged> {
         let sid = match member.learner(link) {
-            Some(learner) if learner.is_serving => learner.sid,
+            Some(learner) if learner.is_serving() => learner.sid,
             _ => return Ok(()),
         };
         let is_polling = !self.reports.is_empty();
@@ -85,7 +85,7 @@ impl DigestPoll {
         own: DigestCheck,
         report: Option<(Sid, DigestCheck)>,
     ) -> Result<(), Diverged> {
-        let learners = member.peer().handlers().filter(|(_, learner)| learner.is_serving);
+        let learners = member.peer().handlers().filter(|(_, learner)| learner.is_serving());
         let learners: Vec<_> = learners.map(|(link, learner)| (learner.sid, link)).collect();
         if self.reports.is_empty() {
             self.ends_at = member.clock().plus(POLL_MS);

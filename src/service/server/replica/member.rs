@@ -379,7 +379,7 @@ impl Member {
     /// handover may wait for that ACK.
     pub(super) fn expect_late_ack(&self, link: LinkId, committed: Zxid) {
         let owes_only_progress = |learner: &LearnerHandler| {
-            learner.is_serving && learner.acked < committed && learner.requests == RequestFlow::Open
+            learner.requests() == Some(RequestFlow::Open) && learner.feed.acked() < committed
         };
         if !self.link().is_near() && self.learner(link).is_some_and(owes_only_progress) {
             let ack = PeerPacket::Zab(Packet::Ack { zxid: committed });
@@ -414,13 +414,13 @@ impl Member {
 
     /// Whether the learner on `link` is up to date, so that it may forward requests.
     pub(super) fn is_serving(&self, link: LinkId) -> bool {
-        self.learner(link).is_some_and(|learner| learner.is_serving)
+        self.learner(link).is_some_and(LearnerHandler::is_serving)
     }
 
     /// Lets `link` continue after `invalid`, if that is only a long packet from the leader or from a listed learner that
     /// is up to date. Returns whether it does. Any other peer can make this member buffer only what its settings allow.
     pub(super) fn accept_long_packet(&mut self, link: LinkId, direction: Direction, invalid: &InvalidPacket) -> bool {
-        let is_member = |learner: &LearnerHandler| learner.is_serving && self.config.member(learner.sid).is_some();
+        let is_member = |learner: &LearnerHandler| learner.is_serving() && self.config.member(learner.sid).is_some();
         let is_trusted = direction == Direction::FromLeader || self.learner(link).is_some_and(is_member);
         is_trusted && self.connections.accept_long_packet(link, invalid)
     }
@@ -520,12 +520,12 @@ impl Member {
         // An observer sends no ACKs, so use the last zxid sent to it. A follower has what it has acknowledged, or else
         // the part of its own log that it kept when it synchronised.
         let last = if is_observer {
-            handler.sent
+            handler.feed.sent()
         } else {
-            handler.acked.max(handler.last.min(handler.sent))
+            handler.feed.acked().max(handler.last.min(handler.feed.sent()))
         };
         let lag_ms = handler.behind_ms(self.clock);
-        let is_behind = !handler.is_serving || handler.is_window_full() || lag_ms > LAGGING_AFTER_MS;
+        let is_behind = !handler.is_serving() || handler.feed.is_window_full() || lag_ms > LAGGING_AFTER_MS;
         let state = if is_behind {
             MemberState::Lagging
         } else {
@@ -536,13 +536,13 @@ impl Member {
             sid,
             is_observer,
             is_joining: !self.config.members().contains_key(&sid),
-            is_serving: handler.is_serving,
+            is_serving: handler.is_serving(),
             state,
             last,
             lag_zxids: lag(last, self.peer.history().last()),
             lag_ms,
-            seen_ms: self.clock.to_i64() - handler.heard.to_i64(),
-            priority: handler.is_serving.then_some(handler.priority.to_i32()),
+            seen_ms: self.clock.to_i64() - handler.heartbeat.heard().to_i64(),
+            priority: handler.is_serving().then_some(handler.priority.to_i32()),
             is_reachable: handler.unreached_by.is_none(),
         }
     }

@@ -41,7 +41,7 @@ use status::roles::EnsembleStatus;
 use tree::digest::DigestCheck;
 use tree::tree::Tree;
 use zab::election_conns::ElectionConnManager;
-use zab::leader::{LearnerHandler, ProgressSource};
+use zab::leader::ProgressSource;
 use zab::message::LinkId;
 use zab::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
 use zab::peer::Peer;
@@ -478,7 +478,8 @@ impl ZabHandler<'_> {
             Progress::Pending => {}
             Progress::Idle(link) => {
                 // Unless the window is full, the link may have sent only a ping.
-                if self.member.learner(link).is_some_and(LearnerHandler::is_window_full) {
+                let learner = self.member.learner(link);
+                if learner.is_some_and(|learner| learner.feed.is_window_full()) {
                     self.restart_timeouts(link, ProgressSource::Link);
                 }
                 self.drive(|peer, _, out| peer.on_drained(link, out));

@@ -8,7 +8,6 @@ use bytes::Bytes;
 
 use super::*;
 use crate::config::EnsembleConfig;
-use crate::electorate::Electorate;
 use crate::leader::Leader;
 use crate::outbox::{CloseReason, Epochs};
 use crate::settings::ZabLimits;
@@ -244,7 +243,10 @@ fn a_learner_waiting_for_the_leaders_disk_is_not_stuck() {
 
 #[test]
 fn a_drained_link_matters_only_to_a_filling_window_or_a_transfer() {
-    let needs_drained = |term: &Term| term.leader.handlers[&SLOW].needs_drained(&term.history);
+    let needs_drained = |term: &Term| {
+        let slow = term.leader.learners.with_id(Sid::new(1)).unwrap();
+        slow.needs_drained(&term.history)
+    };
     let mut term = Term::new();
     assert!(!needs_drained(&term));
 

@@ -8,8 +8,9 @@ use super::*;
 use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
 use crate::history::History;
+use crate::leader::Leader;
 use crate::message::{Hello, Packet};
-use crate::outbox::{Action, Epochs, Outbox};
+use crate::outbox::{Action, Epochs};
 use crate::settings::ZabLimits;
 
 const NOW: Millis = Millis::new(0);

@@ -201,7 +201,7 @@ fn check_priority(member: &Member, successor: i64, draining: &[i64]) -> Result<(
 
     let verifier = member.config().verifier();
     let can_lead = |sid: Sid| verifier.is_voter(sid) && verifier.weight(sid) > 0 && !draining.contains(&wire_id(sid));
-    let reachable = learners().filter(|handler| handler.is_serving && handler.unreached_by.is_none());
+    let reachable = learners().filter(|handler| handler.is_serving() && handler.unreached_by.is_none());
     let others = reachable.map(|handler| (handler.priority, handler.sid));
     let own = (member.reported_priority(), member.me());
     // The highest priority wins, and among equal priorities the highest id.

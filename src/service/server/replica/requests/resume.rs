@@ -272,7 +272,7 @@ impl Requests<'_> {
     fn next_reply(&mut self) -> Option<Revalidated> {
         let fences = self.state.fences_mut()?;
         let member = self.member.as_deref()?;
-        fences.release(|link| Some(member.learner(link)?.sent_commit))
+        fences.release(|link| Some(member.learner(link)?.feed.sent_commit()))
     }
 
     /// Gives an open global session to `owner`, and orders a fence if one is needed. Returns false if this server

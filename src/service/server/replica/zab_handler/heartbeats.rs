@@ -175,6 +175,6 @@ fn partners(member: &Member) -> Vec<(Sid, LinkId)> {
     let learners = member
         .peer()
         .handlers()
-        .filter(|(_, handler)| handler.is_ringkeeper && handler.is_serving);
+        .filter(|(_, handler)| handler.is_ringkeeper && handler.is_serving());
     learners.map(|(link, handler)| (handler.sid, link)).collect()
 }

@@ -29,7 +29,11 @@ impl Passwords<'_> {
             return;
         }
 
-        let serving = self.member.peer().handlers().filter(|(_, learner)| learner.is_serving);
+        let serving = self
+            .member
+            .peer()
+            .handlers()
+            .filter(|(_, learner)| learner.is_serving());
         let links: Vec<LinkId> = serving.map(|(link, _)| link).collect();
         for link in links {
             self.report(link);

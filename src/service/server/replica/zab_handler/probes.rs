@@ -271,7 +271,7 @@ fn is_awaited(member: &Member, link: LinkId, purpose: Purpose) -> bool {
     // A voter that no longer serves on its link will not report.
     member
         .learner(link)
-        .is_some_and(|voter| voter.is_serving && (voter.is_steady() || !is_overdue))
+        .is_some_and(|voter| voter.is_serving() && (voter.steady_since().is_some() || !is_overdue))
 }
 
 /// Returns the followers that take part in rounds, with their links. There are none unless this member leads.

@@ -4,19 +4,21 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 
-use ids::{Epoch, Zxid};
+use ids::Zxid;
 
 use super::*;
 use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
 use crate::history::History;
-use crate::message::{Hello, LinkId, Packet};
-use crate::outbox::{Epochs, Outbox};
+use crate::leader::{Leader, ProgressSource};
+use crate::message::Packet;
+use crate::outbox::Epochs;
 use crate::settings::ZabLimits;
 
 const EPOCH_TIMEOUT_MS: i64 = 500;
 /// The default of `init_ms`.
 const INIT_MS: i64 = 20_000;
+const OBSERVER: u8 = 6;
 
 /// Returns the leader of five voters and one observer, elected at time 0, with its history.
 fn elected(epochs: Epochs) -> (Leader, History) {
@@ -52,11 +54,11 @@ fn awaiting_promises(epochs: Epochs) -> (Leader, History) {
     (leader, history)
 }
 
-/// Delivers a voter's hello on a new link.
+/// Delivers the hello of a voter or the observer on a new link.
 fn connect(leader: &mut Leader, history: &mut History, voter: u8, accepted_epoch: Epoch) {
     let hello = Hello {
         sid: Sid::new(voter.into()),
-        is_observer: false,
+        is_observer: voter == OBSERVER,
         accepted_epoch,
         config_version: 0,
         is_ringkeeper: true,
@@ -100,7 +102,7 @@ fn a_leader_whose_voter_looks_for_another_gives_up_soon() {
 #[test]
 fn without_a_looking_voter_the_leader_waits_for_init_limit() {
     let (mut leader, mut history) = elected(Epochs::default());
-    let observer = Sid::new(6);
+    let observer = Sid::new(OBSERVER.into());
     let stranger = Sid::new(77);
     leader.on_looking(observer);
     leader.on_looking(stranger);
@@ -154,4 +156,33 @@ fn a_leader_waits_for_the_disk_of_a_voter_that_can_replace_a_lost_promise() {
     connect(&mut leader, &mut history, 2, epoch);
     connect(&mut leader, &mut history, 3, Epoch::default());
     assert!(waits(&mut leader, &history, INIT_MS - 1));
+}
+
+/// Returns the second in which a new leader gives up, if the transfer to `advancing` stalls after 50 s. The learners in
+/// `forked` are sent a snapshot.
+fn resigns_at_s(forked: &[u8], advancing: u8) -> Option<i64> {
+    let (mut leader, mut history) = awaiting_promises(Epochs::default());
+    connect(&mut leader, &mut history, OBSERVER, Epoch::default());
+    for learner in forked {
+        leader.on_forked(LinkId((*learner).into()));
+    }
+    for learner in [1, 2, OBSERVER] {
+        promise(&mut leader, &mut history, learner, Zxid::ZERO);
+    }
+    leader.on_saved(&mut history, Millis::new(0), &mut Outbox::new());
+
+    (0..100).find(|second| {
+        let at_ms = second * 1000;
+        if *second <= 50 {
+            leader.on_progress(LinkId(advancing.into()), ProgressSource::Link, Millis::new(at_ms));
+        }
+        !waits(&mut leader, &history, at_ms)
+    })
+}
+
+#[test]
+fn a_new_leader_resigns_init_limit_after_the_last_progress_that_helps_a_voter() {
+    assert_eq!(resigns_at_s(&[OBSERVER], 1), Some(70));
+    assert_eq!(resigns_at_s(&[1, OBSERVER], OBSERVER), Some(70));
+    assert_eq!(resigns_at_s(&[OBSERVER], OBSERVER), Some(20));
 }
