@@ -16,6 +16,7 @@
 //! - [`fences`]: the log records each resume of a session, and no proxy takes a session back.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
 //! - [`findings`]: a scrubber reports damage, and no intact file. [`damage`] knows which members have healed.
+//! - [`outsiders`]: servers that do not belong to the ensemble get nothing from it, and do not stop it.
 //! - [`exits`]: a server exits after a failed sync.
 //! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
 //!
@@ -36,6 +37,8 @@ pub mod housekeeping;
 pub mod list_versions;
 pub mod log_ends;
 pub mod members;
+mod operators;
+pub mod outsiders;
 pub mod progress;
 pub mod promises;
 pub mod quorums;
@@ -67,6 +70,7 @@ use findings::Findings;
 use history::{History, Proposal};
 use housekeeping::Chores;
 use log_ends::LogEnds;
+use outsiders::Outsiders;
 use progress::{Activity, Progress};
 use promises::Promises;
 use quorums::Quorums;
@@ -95,6 +99,7 @@ pub struct Checks {
     exits: Exits,
     clients: Clients,
     moves: Moves,
+    outsiders: Outsiders,
     /// When the deadlines are checked next.
     deadlines_at: Micros,
 }
@@ -142,6 +147,7 @@ impl Checks {
             exits: Exits::default(),
             clients: Clients::default(),
             moves: Moves::default(),
+            outsiders: Outsiders::default(),
             deadlines_at: 0,
             rules,
         }
@@ -173,6 +179,11 @@ impl Checks {
     /// If it reveals a violation.
     pub fn on_event(&mut self, now: Micros, node: NodeId, event: CheckEvent) -> Result<(), String> {
         self.check_deadlines(now)?;
+        let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
+        if contains(self.rules.outsiders, node) {
+            return self.outsiders.on_outsider_event(node, &event, facts);
+        }
+        self.outsiders.on_member_event(node, &event, facts)?;
         // A foreign member holds the data of an ensemble that has been replaced, so its reports about that history are
         // ignored. Only a report that it serves is checked, because that is a violation.
         if self.quorums.is_foreign(node) && !matches!(event, CheckEvent::Serving { .. }) {
@@ -262,6 +273,9 @@ impl Checks {
 
     /// Handles the end of any process.
     pub fn on_crash(&mut self, now: Micros, node: NodeId, how: Crash) {
+        if contains(self.rules.outsiders, node) {
+            return self.outsiders.on_crash(node);
+        }
         let is_server = node < self.rules.servers;
         if !is_server {
             self.clients.on_crash(node, &self.rules);
@@ -326,6 +340,7 @@ impl Checks {
         self.clients.check_deadlines(facts)?;
         self.chores.check(&self.volumes, facts)?;
         self.exits.check(facts)?;
+        self.outsiders.check(facts)?;
         housekeeping::check_reaped(facts)
     }
 
@@ -465,6 +480,7 @@ impl Checks {
 
     fn on_acknowledged(&mut self, now: Micros, member: NodeId, zxid: Zxid) -> Result<(), String> {
         self.roles.on_confirmation(now, member);
+        self.quorums.on_synchronized(member);
         let is_of_epoch = zxid == history::start_of_epoch(history::epoch_of(zxid));
         if self.rules.commits_unsynced && !is_of_epoch {
             return Ok(());
@@ -519,6 +535,7 @@ impl Checks {
     fn on_wiped(&mut self, member: NodeId) {
         self.quorums.on_wiped(member);
         self.promises.on_wiped(member);
+        self.outsiders.on_files_changed(member);
     }
 
     /// Continues with the history up to `last`, which `recover` or `restore` has kept. The last transactions of that
@@ -527,6 +544,7 @@ impl Checks {
         self.finish(now)?;
         self.history.rewind(last);
         self.quorums.on_rewound();
+        self.keep_only_sole_survivor();
         self.clients.on_rewound();
         Ok(())
     }

@@ -9,6 +9,7 @@
 //! it.
 
 mod calls;
+mod copy;
 mod file;
 mod log_writes;
 mod sync_order;
@@ -32,6 +33,7 @@ use support::random::Random;
 use crate::choice::RandomDuration;
 use crate::schedule::{Micros, SECOND};
 pub use calls::{Calls, FileChange, FileKind};
+pub use copy::file_copy;
 pub use file::SimFile;
 use log_writes::LogWrites;
 use sync_order::SyncOrder;

@@ -12,6 +12,7 @@
 
 pub mod blips;
 pub mod damage;
+mod display;
 mod draw;
 mod elections;
 mod failovers;
@@ -19,6 +20,7 @@ mod isolation;
 pub mod lasting;
 pub mod leader;
 mod mix;
+pub mod operators;
 pub(crate) mod ranges;
 mod rolling;
 pub mod timeline;
@@ -27,12 +29,13 @@ mod wipes;
 use std::fmt;
 
 use crate::disk::{Calls, FileChange};
-use crate::network::{NodeId, NodeSet, contains, first_nodes, only};
+use crate::network::{NodeId, NodeSet, first_nodes, only};
 use crate::schedule::{MILLI, Micros};
 
 use damage::Damage;
 pub use draw::{PlanLimits, disable_random_subset};
 use leader::LeaderFault;
+use operators::{Intervention, Outsider};
 
 /// The mix of faults in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,11 +68,13 @@ pub enum Profile {
     Chaos,
     /// Single short pauses, cuts and frozen disks, through which every client keeps its connection.
     Blips,
+    /// Operators copy, repair and misconfigure members, and start servers that do not belong to the ensemble.
+    Operators,
 }
 
 impl Profile {
     /// Every profile.
-    pub const ALL: [Profile; 14] = [
+    pub const ALL: [Profile; 15] = [
         Self::Calm,
         Self::Crashes,
         Self::Partitions,
@@ -84,6 +89,7 @@ impl Profile {
         Self::Lasting,
         Self::Chaos,
         Self::Blips,
+        Self::Operators,
     ];
 
     /// The name used in arguments and reports.
@@ -103,6 +109,7 @@ impl Profile {
             Self::Lasting => "lasting",
             Self::Chaos => "chaos",
             Self::Blips => "blips",
+            Self::Operators => "operators",
         }
     }
 }
@@ -146,14 +153,27 @@ pub enum Remedy {
     },
     /// No disk is left, and every member is restored from the same backup.
     Restore,
-    /// `repair` runs on a stopped server, and its loss is accepted. Only a script does that, without a disaster.
+    /// `repair` runs on a stopped server, and its loss is accepted. That needs no disaster.
     Repair,
+    /// `recover` runs on the only member that has kept its disk, which then serves with a list of only itself.
+    RecoverAlone {
+        /// The member that has kept its disk.
+        survivor: NodeId,
+    },
 }
 
 impl Remedy {
     /// Returns whether the operator runs a command on `node`.
     pub fn runs_on(self, node: NodeId) -> bool {
-        self == Remedy::Restore || self == Remedy::Recover { survivor: node }
+        self == Remedy::Restore || self.survivor() == Some(node)
+    }
+
+    /// Returns the member that keeps its disk in the disaster, if there is one.
+    pub fn survivor(self) -> Option<NodeId> {
+        match self {
+            Remedy::Recover { survivor } | Remedy::RecoverAlone { survivor } => Some(survivor),
+            Remedy::Restore | Remedy::Repair => None,
+        }
     }
 }
 
@@ -339,6 +359,32 @@ pub enum Fault {
         /// The drift in parts per million.
         ppm: i64,
     },
+    /// An operator does something with a member's files.
+    Intervention {
+        /// The node.
+        node: NodeId,
+        /// What the operator does.
+        intervention: Intervention,
+    },
+    /// A member's configuration has no `server.` lines. That takes effect if the server starts meanwhile.
+    LostList {
+        /// The node.
+        node: NodeId,
+    },
+    /// A server runs that does not belong to the ensemble.
+    Outsider {
+        /// Its machine, which is otherwise unused.
+        node: NodeId,
+        /// What it is.
+        outsider: Outsider,
+    },
+    /// A member's name resolves to another machine.
+    TakenAddress {
+        /// The member.
+        node: NodeId,
+        /// The other machine.
+        by: NodeId,
+    },
 }
 
 impl Fault {
@@ -364,6 +410,28 @@ impl Fault {
         matches!(self, Self::Crash { how: Crash::Wiped, .. })
     }
 
+    /// Returns whether the fault is a disaster that ends with a restore.
+    pub fn is_restore(&self) -> bool {
+        matches!(
+            self,
+            Self::Disaster {
+                remedy: Remedy::Restore,
+                ..
+            }
+        )
+    }
+
+    /// Returns the member that serves alone after this fault, if it is such a disaster.
+    pub fn sole_survivor(&self) -> Option<NodeId> {
+        match self {
+            Self::Disaster {
+                remedy: Remedy::RecoverAlone { survivor },
+                ..
+            } => Some(*survivor),
+            _ => None,
+        }
+    }
+
     /// Returns the nodes whose disks the fault makes fail.
     pub fn failing_disks(&self) -> NodeSet {
         match self {
@@ -384,78 +452,12 @@ impl Fault {
     pub fn is_instant(&self) -> bool {
         matches!(
             self,
-            Self::Break { .. } | Self::Stop { .. } | Self::Damage { .. } | Self::NewAddress { .. }
+            Self::Break { .. }
+                | Self::Stop { .. }
+                | Self::Damage { .. }
+                | Self::NewAddress { .. }
+                | Self::Intervention { .. }
         )
-    }
-}
-
-/// Displays a set of nodes as `{n0 n2}`.
-struct Nodes(NodeSet);
-
-impl fmt::Display for Nodes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes = (0..NodeSet::BITS as usize).filter(|&node| contains(self.0, node));
-        let names: Vec<String> = nodes.map(|node| format!("n{node}")).collect();
-        write!(f, "{{{}}}", names.join(" "))
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Crash { node, how, when } => {
-                let how = match how {
-                    Crash::Process => "kill -9",
-                    Crash::Power => "power failure",
-                    Crash::Wiped => "power failure and disk wipe",
-                };
-                match when {
-                    CrashPoint::Now => write!(f, "n{node}: {how}"),
-                    CrashPoint::AtOperation(count) => write!(f, "n{node}: {how} {count} disk operations from now"),
-                    CrashPoint::MidTurn(count) => {
-                        write!(f, "n{node}: {how} in the middle of a turn, after {count} outputs")
-                    }
-                    CrashPoint::Aimed(count) => {
-                        write!(
-                            f,
-                            "n{node}: {how} {count} disk operations into the next critical disk update"
-                        )
-                    }
-                    CrashPoint::InTruncation(count) => {
-                        write!(f, "n{node}: {how} {count} disk operations into the next truncation")
-                    }
-                    CrashPoint::InChange(change, count) => {
-                        write!(f, "n{node}: {how} {count} disk operations into the next {change:?}")
-                    }
-                }
-            }
-            Self::OnLeader { fault, .. } => write!(f, "the leader: {fault:?}"),
-            Self::Pause { node } => write!(f, "n{node}: paused"),
-            Self::Stall { node, role } => write!(f, "n{node}: the {role} thread is stalled"),
-            Self::Stop { node } => write!(f, "n{node}: SIGTERM"),
-            Self::StopWhileJoining { node } => write!(f, "n{node}: SIGTERM while it replaces its state"),
-            Self::NoDns { node } => write!(f, "n{node}: name lookups fail"),
-            Self::StaleDns { node, target } => write!(f, "n{node}: the address of n{target} is stale"),
-            Self::CachedAddress { node } => write!(f, "n{node}: DNS caches its address"),
-            Self::NewAddress { node } => write!(f, "n{node}: new address"),
-            Self::CorruptTree { node } => write!(f, "n{node}: a snapshot finds the tree corrupt"),
-            Self::Damage { node, damage } => write!(f, "n{node}: {damage:?}"),
-            Self::Disaster { remedy, .. } => write!(f, "disaster, and then {remedy:?}"),
-            Self::OneWay { from, to } => write!(f, "cut {} -> {}", Nodes(*from), Nodes(*to)),
-            Self::Partition { one, other } => write!(f, "cut {} <-> {}", Nodes(*one), Nodes(*other)),
-            Self::Loss { percent } => write!(f, "{percent} % of datagrams lost"),
-            Self::SlowLink { from, to, extra_us } => write!(f, "n{from} -> n{to} is {} ms slower", extra_us / MILLI),
-            Self::NarrowLink { from, to, byte_us } => write!(f, "n{from} -> n{to} takes {byte_us} us per byte"),
-            Self::Break { one, other } => write!(f, "connections between n{one} and n{other} are reset"),
-            Self::SlowDisk { node, times } => write!(f, "n{node}: disk {times} times slower"),
-            Self::FailingSync { node, skip } => write!(f, "n{node}: a sync fails after {skip} successful ones"),
-            Self::FailingWrite { node, skip } => write!(f, "n{node}: a write fails after {skip} successful ones"),
-            Self::FailingCall { node, calls } => write!(f, "n{node}: the next one of {calls:?} fails"),
-            Self::FailingTruncation { node, calls } => write!(f, "n{node}: {calls:?} fail in the next truncation"),
-            Self::FullDisk { node } => write!(f, "n{node}: disk full"),
-            Self::WallJump { node, by_ms } => write!(f, "n{node}: wall clock jumps by {by_ms} ms"),
-            Self::Drift { node, ppm } => write!(f, "n{node}: clock drifts by {ppm} ppm"),
-        }
     }
 }
 

@@ -110,6 +110,8 @@ impl Protocol {
     fn cost(self, profile: Profile) -> u64 {
         match self {
             Protocol::Overload => 10,
+            // Only this combination has the return of replaced members.
+            Protocol::Disaster if profile == Profile::Operators => 1,
             Protocol::Disaster => 3,
             _ if profile == Profile::Rolling => 5,
             _ if profile == Profile::Blips && self != Protocol::Zab => 5,
@@ -122,7 +124,8 @@ impl Protocol {
         match self {
             Protocol::Disaster => !matches!(profile, Profile::Members | Profile::Wipes | Profile::Lasting),
             Protocol::Overload => profile == Profile::Calm,
-            _ => true,
+            Protocol::Zab => true,
+            _ => profile != Profile::Operators,
         }
     }
 }
@@ -181,8 +184,8 @@ impl Options {
         if self.bug.is_some() && matches!(self.protocol, Protocol::Disaster | Protocol::Overload) {
             return Err("this --protocol has no --bug".to_owned());
         }
-        if self.protocol == Protocol::Disaster && !self.protocol.supports(self.profile) {
-            return Err("--protocol disaster does not have this profile; try chaos".to_owned());
+        if self.protocol != Protocol::Overload && !self.protocol.supports(self.profile) {
+            return Err("this --protocol does not have this profile; try chaos".to_owned());
         }
         Ok(())
     }

@@ -38,6 +38,11 @@ pub fn set_of(nodes: impl IntoIterator<Item = NodeId>) -> NodeSet {
     nodes.into_iter().fold(0, |set, node| set | only(node))
 }
 
+/// Returns the nodes of `set`, in ascending order.
+pub fn nodes_of(set: NodeSet) -> impl Iterator<Item = NodeId> + Clone {
+    (0..NodeSet::BITS as usize).filter(move |node| contains(set, *node))
+}
+
 /// The behaviour of the network in the absence of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkQuality {
@@ -116,6 +121,8 @@ pub struct Subnet {
     cached: u8,
     /// The number of faults that make DNS return `cached`.
     cache_faults: u32,
+    /// The other machine to which the node's name resolves, if there is one.
+    pub taken_by: Option<NodeId>,
 }
 
 impl Subnet {
@@ -205,6 +212,11 @@ impl Network {
     /// Ends one [`cache_address`](Network::cache_address).
     pub fn expire_address(&mut self, node: NodeId) {
         self.subnets[node].cache_faults -= 1;
+    }
+
+    /// Makes the name of `node` resolve to another machine, or with `None` to `node` again.
+    pub fn set_taken_by(&mut self, node: NodeId, by: Option<NodeId>) {
+        self.subnets[node].taken_by = by;
     }
 
     /// Sets the additional latency of one direction.

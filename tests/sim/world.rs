@@ -11,6 +11,7 @@
 mod context;
 mod crash;
 mod inject;
+mod operators;
 mod script;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use storage::MemDisk;
 use support::random::Random;
 
 use crate::disk::{FileChange, SimDisk};
+use crate::faults::operators::Intervention;
 use crate::faults::{Crash, Fault, FaultPlan, Remedy};
 use crate::network::{Network, NetworkQuality, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND, Schedule};
@@ -153,6 +155,9 @@ pub trait Checker<N: Node> {
     /// Called when a planned fault has changed or deleted these files of a node.
     fn on_damaged(&mut self, _node: NodeId, _paths: &[PathBuf]) {}
 
+    /// Called when an operator has done something with the files of a node.
+    fn on_intervention(&mut self, _node: NodeId, _intervention: Intervention) {}
+
     /// Returns whether the run has reached its goal. Called only after the last fault has ended.
     fn is_done(&self) -> bool;
 
@@ -208,6 +213,8 @@ struct Machine<N: Node> {
     /// The events that arrived while the process was paused.
     held_events: VecDeque<Event<N::Datagram>>,
     disk: SimDisk,
+    /// The operator's copy of the files, or the files of the host that was lost in a disaster.
+    saved_files: Option<MemDisk>,
     /// Whether a fault or a script may have changed files under the running process.
     are_files_changed: bool,
     clock: Clock,
@@ -246,6 +253,7 @@ impl<N: Node> Machine<N> {
             remedy: None,
             held_events: VecDeque::new(),
             disk: SimDisk::new(MemDisk::without_history(), disk_random),
+            saved_files: None,
             are_files_changed: false,
             clock,
             random,
@@ -284,6 +292,7 @@ enum CheckerInput<N: Node> {
     Crash(Crash),
     Aimed(usize, Fault),
     Damaged(Vec<PathBuf>),
+    Intervened(Intervention),
 }
 
 impl<N: Node> World<N> {
@@ -360,6 +369,7 @@ impl<N: Node> World<N> {
                 CheckerInput::Crash(how) => checker.on_crash(self.schedule.now(), node, how),
                 CheckerInput::Aimed(index, fault) => checker.on_aimed(self.schedule.now(), index, fault),
                 CheckerInput::Damaged(paths) => checker.on_damaged(node, &paths),
+                CheckerInput::Intervened(intervention) => checker.on_intervention(node, intervention),
             }
         }
         Ok(())

@@ -28,6 +28,14 @@ impl MemberList {
         list
     }
 
+    /// Returns the list that has only this voter.
+    pub fn of_one(voter: NodeId) -> MemberList {
+        MemberList {
+            voters: only(voter),
+            ..MemberList::default()
+        }
+    }
+
     /// Returns the list that a reconfig request makes of this one.
     pub fn reconfigured(&self, joining: Option<&str>, leaving: Option<&str>) -> MemberList {
         let mut list = self.clone();

@@ -26,11 +26,13 @@ use crate::network::NodeId;
 #[derive(Debug, Default)]
 pub struct Promises {
     members: BTreeMap<NodeId, MemberPromises>,
+    /// What each member had promised when the operator last copied its files.
+    copies: BTreeMap<NodeId, MemberPromises>,
     /// The last zxid of each epoch's initial history.
     initial_history_ends: BTreeMap<u32, Zxid>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct MemberPromises {
     disk: OnDisk,
     /// The latest epoch that the member has promised.
@@ -58,7 +60,7 @@ struct MemberPromises {
     is_damaged: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Truncation {
     /// The epoch of the leader that requested it.
     epoch: u32,
@@ -66,7 +68,7 @@ struct Truncation {
     last: Zxid,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct LoggedMembers {
     /// The transaction with the list.
     zxid: Zxid,
@@ -323,6 +325,17 @@ impl Promises {
     /// Records that a member's disk was wiped.
     pub fn on_wiped(&mut self, member: NodeId) {
         self.members.remove(&member);
+    }
+
+    /// Records that the operator has copied a member's files.
+    pub fn on_copied(&mut self, member: NodeId) {
+        let promises = self.members.entry(member).or_default();
+        self.copies.insert(member, promises.clone());
+    }
+
+    /// Records that the copy has replaced a member's files. The member must still keep what it had promised by then.
+    pub fn on_put_back(&mut self, member: NodeId) {
+        self.members.insert(member, self.copies[&member].clone());
     }
 
     /// Checks the state that a member has recovered at its start.

@@ -6,9 +6,10 @@
 //! | begins to serve | that epoch and its initial history on disk |
 //! | commits a transaction | that transaction on disk, and keeps it there |
 //!
-//! A wiped or damaged disk still counts towards a quorum for the data that it had before, because a leader cannot know
+//! A wiped, damaged or [replaced](copies) disk still counts towards a quorum for the data that it had before, because a leader cannot know
 //! of that loss. That ends when the member has fetched the data again.
 
+mod copies;
 mod founding;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,10 @@ struct MemberDisk {
     counts_loss: bool,
     /// Whether it has lost data, and no leader has given it a new state yet.
     has_lost_data: bool,
+    /// What the disk had when the operator last copied it.
+    copy: Stored,
+    /// The voters that have not run since that copy has replaced the disk, until the member has synchronized.
+    awaited: NodeSet,
 }
 
 /// A member that has promised an epoch, as it was at that moment.
@@ -119,6 +124,7 @@ impl Quorums {
         let has_new_state = new.generation > old.generation || new.current > old.current;
         if has_new_state {
             member_disk.has_lost_data = false;
+            member_disk.awaited = 0;
         }
         if member_disk.has_replaced_loss() && self.founding.is_none() {
             member_disk.counts_loss = false;
@@ -140,20 +146,22 @@ impl Quorums {
     pub fn on_wiped(&mut self, member: NodeId) {
         let member_disk = &mut self.members[member];
         if member_disk.stored != Stored::default() {
-            member_disk.lost = std::mem::take(&mut member_disk.stored);
-            member_disk.counts_loss = true;
+            member_disk.record_loss();
+            member_disk.stored = Stored::default();
             member_disk.has_lost_data = true;
         }
     }
 
     /// Records that a member cannot read its data.
     pub fn on_damage(&mut self, member: NodeId) {
+        self.on_present(member);
         self.members[member].has_lost_data = true;
     }
 
     /// Records that a member has read its data at its start. The member may have found damage earlier, because a power
     /// failure can undo damage.
     pub fn on_recovered(&mut self, member: NodeId) {
+        self.on_present(member);
         let member_disk = &mut self.members[member];
         if member_disk.stored.epochs.current != 0 {
             member_disk.has_lost_data = false;
@@ -169,13 +177,18 @@ impl Quorums {
         }
     }
 
+    /// Records that the operator has replaced the member list by hand.
+    pub fn on_list_edited(&mut self, list: Rc<MemberList>) {
+        self.initial_list = list;
+    }
+
     /// Records a learner's promise.
     pub fn on_promise(&mut self, member: NodeId, promise: Promise) {
         if promise.is_new {
             let promiser = Promiser {
                 member,
                 stored: self.stored(member),
-                had_lost_data: self.members[member].has_lost_data,
+                had_lost_data: !self.members[member].is_intact(),
             };
             let promises = self.promises.entry((promise.epoch, promise.leader)).or_default();
             promises.push(promiser);
@@ -217,7 +230,7 @@ impl Quorums {
         let promisers = self.promises_to(leader, epoch).iter();
         let intact_promisers = promisers.filter(|promiser| !promiser.had_lost_data);
         let were_intact = set_of(intact_promisers.map(|promiser| promiser.member));
-        let intact = were_intact | self.select(|member| !member.has_lost_data);
+        let intact = were_intact | self.select(MemberDisk::is_intact);
         let change = history.get(last).and_then(|entry| entry.members.as_deref());
         let joiners = change.map_or(0, |change| {
             list.voters & !self.list_of(change.previous.as_deref()).voters

@@ -14,7 +14,9 @@ use crate::schedule::Micros;
 pub struct Rules {
     /// The number of servers, which are the first nodes.
     pub servers: usize,
-    /// The first member list.
+    /// The machines of the servers that do not belong to the ensemble.
+    pub outsiders: NodeSet,
+    /// The first member list, or the list with which a survivor serves alone.
     pub members: Rc<MemberList>,
     /// Whether the only server runs without a member list.
     pub is_standalone: bool,

@@ -1,6 +1,7 @@
 //! Feeds the checks with small histories that break one rule each.
 
 mod faults;
+mod operators;
 
 use std::rc::Rc;
 

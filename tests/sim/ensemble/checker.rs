@@ -10,8 +10,9 @@ use crate::check::event::CheckEvent;
 use crate::check::history::History;
 use crate::check::rules::Rules;
 use crate::faults::damage::has_adopted_epoch;
+use crate::faults::operators::Intervention;
 use crate::faults::{Crash, Fault, Profile};
-use crate::network::{NodeId, set_of};
+use crate::network::{NodeId, contains, nodes_of, set_of};
 use crate::run::check_of;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -88,7 +89,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
             ));
         }
 
-        for node in 0..self.servers {
+        for node in nodes_of(self.checks.servers_in_use()) {
             let server = world
                 .node(node)
                 .and_then(Process::server)
@@ -150,7 +151,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         let is_in_sync =
             |member| roles.current(member).epoch().is_some() && history.applied_by(member) == history.last();
         let leads = |member| roles.current(member).leads();
-        (0..self.servers).all(is_in_sync) && (0..self.servers).any(leads)
+        nodes_of(self.checks.servers_in_use()).all(is_in_sync) && (0..self.servers).any(leads)
     }
 }
 
@@ -182,6 +183,10 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
 
     fn on_damaged(&mut self, node: NodeId, paths: &[PathBuf]) {
         self.checks.on_damaged(node, paths);
+    }
+
+    fn on_intervention(&mut self, node: NodeId, intervention: Intervention) {
+        self.checks.on_intervention(node, intervention);
     }
 
     fn is_done(&self) -> bool {
@@ -231,7 +236,7 @@ fn random_clients(config: &WorldConfig<Setup>) -> BTreeSet<NodeId> {
         None => config.nodes,
     };
     (setup.servers..end)
-        .filter(|node| setup.visitor != Some(*node))
+        .filter(|node| setup.visitor != Some(*node) && !contains(setup.outsiders, *node))
         .collect()
 }
 
@@ -243,6 +248,7 @@ fn rules(config: &WorldConfig<Setup>, profile: Profile) -> Rules {
     let deployment = &setup.deployment;
     Rules {
         servers: setup.servers,
+        outsiders: setup.outsiders,
         members: convert::members(&setup.config),
         is_standalone: deployment.is_standalone,
         is_dynamic: setup.operator.is_some(),

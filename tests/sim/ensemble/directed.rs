@@ -90,7 +90,12 @@ impl DirectedRun {
             Profile::Failovers => &[(Self::DistantMember, 10)],
             Profile::Members => &[(Self::JoinerAhead, 35)],
             Profile::Partitions => &[(Self::LostAcknowledgements, 30), (Self::ClosedWhileMoving, 20)],
-            Profile::Isolation | Profile::Wipes | Profile::Rolling | Profile::Lasting | Profile::Blips => &[],
+            Profile::Isolation
+            | Profile::Wipes
+            | Profile::Rolling
+            | Profile::Lasting
+            | Profile::Blips
+            | Profile::Operators => &[],
         }
     }
 

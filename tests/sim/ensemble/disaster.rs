@@ -2,6 +2,8 @@
 //!
 //! The profile's faults occur before the disaster, and again after the ensemble is back. Clients run throughout, so
 //! some of them have seen writes that are lost.
+//!
+//! With the `operators` profile, the lost hosts return in the end, and a survivor may serve alone.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -9,12 +11,13 @@ use std::sync::Arc;
 use support::random::Random;
 
 use super::client::workload::Workload;
+use super::interventions::{OUTSIDER_NODES, return_of_lost_hosts};
 use super::remedy::Backup;
 use super::trial::{EnsembleTrial, RunParams};
 use super::voters;
 use crate::faults::ranges::RandomRanges;
 use crate::faults::{Crash, Fault, FaultPlan, PlanLimits, PlannedFault, Profile, Remedy};
-use crate::network::{NetworkQuality, only};
+use crate::network::{NetworkQuality, NodeId, only};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::trace::Detail;
@@ -42,6 +45,8 @@ const FIRST_TERM_CRASH_PERCENT: usize = 50;
 const FIRST_TERM_TIME: Micros = 100 * MILLI;
 /// The longest time for which the survivor is then down.
 const DOWNTIME_MAX: Micros = 500 * MILLI;
+/// In `operators`: the percentage of recoveries after which the survivor serves alone.
+const ALONE_PERCENT: usize = 45;
 /// The percentage of restores that a second disaster and restore follow.
 const SECOND_RESTORE_PERCENT: usize = 50;
 
@@ -53,7 +58,7 @@ pub struct DisasterTrial {
 }
 
 impl DisasterTrial {
-    fn draw(random: &mut Random) -> RunParams {
+    fn draw(self, random: &mut Random) -> RunParams {
         let mut params = EnsembleTrial { profile: Profile::Calm }.draw(random);
         let servers = random.pick(&[3, 3, 3, 4, 5]);
         let clients = params.nodes - params.setup.servers;
@@ -63,11 +68,23 @@ impl DisasterTrial {
         // Without writes there would be nothing to recover.
         params.setup.workload.request_weights = Workload::default().request_weights;
         params.setup.backup = Backup::with_updates(random.number_in(BACKUP_UPDATES));
+        let has_outsiders = self.profile == Profile::Operators;
         RunParams {
             nodes: servers + clients,
+            outsiders: if has_outsiders { OUTSIDER_NODES } else { 0 },
             span: params.span / 2,
             quality: NetworkQuality::LOCAL,
             ..params
+        }
+    }
+
+    fn draw_remedy(self, random: &mut Random, survivor: NodeId) -> Remedy {
+        if !random.chance(RECOVER_PERCENT) {
+            Remedy::Restore
+        } else if self.profile == Profile::Operators && random.chance(ALONE_PERCENT) {
+            Remedy::RecoverAlone { survivor }
+        } else {
+            Remedy::Recover { survivor }
         }
     }
 }
@@ -75,7 +92,7 @@ impl DisasterTrial {
 impl Trial for DisasterTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
-        let RunParams { setup, nodes, span, .. } = DisasterTrial::draw(&mut random);
+        let RunParams { setup, nodes, span, .. } = self.draw(&mut random);
         let servers = setup.servers;
         let limits = PlanLimits {
             servers,
@@ -96,11 +113,7 @@ impl Trial for DisasterTrial {
         let cut_off_at = end - random.micros_up_to(LAG_MAX);
         plan.add(cut_off_at, end, Fault::isolate(only(survivor), servers));
 
-        let remedy = if random.chance(RECOVER_PERCENT) {
-            Remedy::Recover { survivor }
-        } else {
-            Remedy::Restore
-        };
+        let remedy = self.draw_remedy(&mut random, survivor);
         plan.append(MILLI, disaster(servers, remedy));
         let replaced_at = plan.quiet_from;
         plan.append(
@@ -108,7 +121,9 @@ impl Trial for DisasterTrial {
             FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits),
         );
 
-        if remedy == Remedy::Restore && random.chance(SECOND_RESTORE_PERCENT) {
+        if self.profile == Profile::Operators {
+            plan.append(START_TIME, return_of_lost_hosts(&mut random, servers, nodes, remedy));
+        } else if remedy == Remedy::Restore && random.chance(SECOND_RESTORE_PERCENT) {
             plan.append(START_TIME, second_restore(servers));
         }
         if remedy != Remedy::Restore && random.chance(FIRST_TERM_CRASH_PERCENT) {
@@ -120,7 +135,8 @@ impl Trial for DisasterTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        let params = DisasterTrial::draw(&mut Random::new(seed));
+        let mut params = self.draw(&mut Random::new(seed));
+        params.setup.may_meet_originals = self.profile == Profile::Operators && plan.has(Fault::is_restore);
         let ensemble = EnsembleTrial { profile: Profile::Calm };
         ensemble.play_with(params, seed, plan, detail)
     }

@@ -191,7 +191,10 @@ fn limit_percent(workload: &Workload) -> usize {
 /// Draws the features of a run without proxies.
 pub fn draw(random: &mut Random, profile: Profile, params: &mut RunParams) {
     let RunParams { setup, nodes, span, .. } = params;
-    let keeps_leader = matches!(profile, Profile::Wipes | Profile::Rolling | Profile::Lasting);
+    let keeps_leader = matches!(
+        profile,
+        Profile::Wipes | Profile::Rolling | Profile::Lasting | Profile::Operators
+    );
 
     draw_limits(random, setup);
     if random.chance(OPERATOR_PERCENT) && !keeps_leader {

@@ -239,7 +239,9 @@ impl Environment for Machine {
                 Ok(vec![self.address_of(self.node)])
             }
             Some(node) if self.dns_faults.get() == 0 => {
-                Ok(vec![address_of(node, self.subnets.borrow()[node].in_dns())])
+                let subnets = self.subnets.borrow();
+                let node = subnets[node].taken_by.unwrap_or(node);
+                Ok(vec![address_of(node, subnets[node].in_dns())])
             }
             _ => Err(LookupError::Unavailable("Temporary failure in name resolution".into())),
         }

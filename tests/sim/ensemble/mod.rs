@@ -3,7 +3,7 @@
 //! A `Process` is a server, a client or a proxy, depending on its node id. All report what they do to the checker.
 //!
 //! - Servers: [`server`] is the process, which runs as a [`program`] on a [`machine`] as its [`deployment`] says.
-//!   [`log_capture`] captures its log output.
+//!   [`log_capture`] captures its log output. An [`outsider`] is a server that does not belong to the ensemble.
 //! - Clients: [`client`] sends random requests, and [`visitor`] opens sessions that end badly. [`users`] has clients
 //!   that use recipes, and [`overload`] those that cause bursts of work. [`remote`] only carries the connections of a
 //!   script.
@@ -11,8 +11,10 @@
 //! - Setup: [`trial`] derives the ensemble from a seed, with its optional [`features`] and its [`extra_faults`], and
 //!   [`operator`] manages member lists. [`disaster`] loses most members, and [`remedy`] brings the ensemble back.
 //!   [`keeper`] adds ClickHouse Keeper's extensions. [`directed`] leads some seeds to rare branches.
+//!   [`interventions`] plans what operators do to members.
 //! - Checking: [`monitor`] and [`quorum_tap`] produce reports, and [`convert`] translates the server's types for them.
-//!   [`durability`] checks a single process, and [`volume`] reports its free space.
+//!   [`durability`] checks a single process, and [`volume`] reports its free space. [`lost_list`] checks a
+//!   member that starts without its member list.
 //!   [`checker`] passes them to the checks. [`forger`] and [`repeater`] inject bugs that the checks must find.
 //!
 //! Invariant: nothing here reimplements a part of the server. Only the machine below it is simulated.
@@ -29,11 +31,14 @@ pub mod election_tap;
 pub mod extra_faults;
 pub mod features;
 pub mod forger;
+pub mod interventions;
 pub mod keeper;
 pub mod log_capture;
+pub mod lost_list;
 pub mod machine;
 pub mod monitor;
 pub mod operator;
+pub mod outsider;
 pub mod overload;
 pub mod program;
 pub mod proxied;
@@ -54,7 +59,7 @@ use zab::config::EnsembleConfig;
 
 use crate::check::event::CheckEvent;
 use crate::faults::Fault;
-use crate::network::{NodeId, NodeSet};
+use crate::network::{NodeId, NodeSet, contains};
 use crate::schedule::Micros;
 use crate::world::{Context, Event, Node};
 use client::Client;
@@ -62,6 +67,7 @@ use client::workload::Workload;
 use deployment::Deployment;
 use forger::Forger;
 use operator::SharedOperator;
+use outsider::OutsiderProcess;
 use overload::crowd::{Burst, Crowd};
 use proxied::ProxySetup;
 use proxied::process::Proxy;
@@ -125,6 +131,8 @@ pub struct Setup {
     pub may_trees_differ: bool,
     /// The servers that may exit with an error, because disks fail or lose their data.
     pub may_fail: NodeSet,
+    /// Whether a restored member may meet a quorum of the original members, for which it exits.
+    pub may_meet_originals: bool,
     /// The burst of work that the only client process causes, if any.
     pub burst: Option<Burst>,
     /// The time that a server needs for one unit of work.
@@ -138,6 +146,8 @@ pub struct Setup {
     pub switches_overlap: bool,
     /// The proxies through which clients connect, if any.
     pub proxies: Option<ProxySetup>,
+    /// The machines on which faults may start outsiders. They are the last nodes.
+    pub outsiders: NodeSet,
 }
 
 /// A deliberately injected bug, which the checks must find. The server itself is unchanged.
@@ -180,10 +190,17 @@ impl Setup {
             may_lose_files: false,
             may_trees_differ: false,
             may_fail: NodeSet::MAX,
+            may_meet_originals: false,
             burst: None,
             unit_cost: 1,
             proxies: None,
+            outsiders: 0,
         }
+    }
+
+    /// Returns whether a member starts without its `server.` lines in a run with random faults.
+    pub fn has_lost_list(&self) -> bool {
+        self.deployment.is_standalone && self.servers > 1 && !self.is_scripted
     }
 
     /// Returns whether the servers, the proxies or the clients have an injected bug.
@@ -225,6 +242,10 @@ pub enum Process {
     Crowd(Box<Crowd>),
     /// A proxy. Proxies are the last nodes.
     Proxy(Box<Proxy>),
+    /// A server that does not belong to the ensemble.
+    Outsider(Box<OutsiderProcess>),
+    /// Nothing, on a machine that waits for its outsider.
+    Vacant,
 }
 
 impl Process {
@@ -251,6 +272,9 @@ impl Node for Process {
             Process::Forger(Box::new(Forger::boot(setup, context)))
         } else if is_server {
             Process::Server(Box::new(Server::boot(setup, context)))
+        } else if contains(setup.outsiders, node) {
+            OutsiderProcess::boot(setup, context)
+                .map_or(Process::Vacant, |process| Process::Outsider(Box::new(process)))
         } else if let Some(proxies) = &setup.proxies
             && proxies.nodes.contains(&node)
         {
@@ -271,7 +295,10 @@ impl Node for Process {
     fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Self>) {
         // Only servers and proxies use a connection whose other direction has ended.
         if let Event::Closed { conn, .. } = event
-            && !matches!(self, Process::Server(_) | Process::Forger(_) | Process::Proxy(_))
+            && !matches!(
+                self,
+                Process::Server(_) | Process::Forger(_) | Process::Proxy(_) | Process::Outsider(_)
+            )
         {
             context.close(conn);
         }
@@ -285,6 +312,8 @@ impl Node for Process {
             Process::User(user) => user.on_event(event, context),
             Process::Crowd(crowd) => crowd.on_event(event, context),
             Process::Proxy(proxy) => proxy.on_event(event, context),
+            Process::Outsider(outsider) => outsider.on_event(event, context),
+            Process::Vacant => {}
         }
     }
 

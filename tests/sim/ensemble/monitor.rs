@@ -60,8 +60,9 @@ pub struct ServerMonitor {
     /// Whether a learner is also slow to join its next leader. No proxy could hide such a long election.
     rejoins_slowly: bool,
     is_standalone: bool,
+    has_lost_list: bool,
     may_be_damaged: bool,
-    /// `None` on a standalone server.
+    /// `None` on a standalone server, and on an outsider.
     contact: Option<RefCell<ContactTap>>,
     state: RefCell<State>,
 }
@@ -167,10 +168,11 @@ enum Divergence {
 impl ServerMonitor {
     /// Creates the monitor of the server on `machine`.
     pub fn new(machine: Rc<Machine>, setup: &Setup) -> ServerMonitor {
-        let is_member = !setup.deployment.is_standalone;
+        let is_member = !setup.deployment.is_standalone && !contains(setup.outsiders, machine.node);
         ServerMonitor {
             contact: is_member.then(|| RefCell::new(ContactTap::new(machine.node, setup))),
             is_standalone: setup.deployment.is_standalone,
+            has_lost_list: setup.has_lost_list(),
             has_slow_work: setup.has_slow_work,
             rejoins_slowly: setup.has_slow_work && setup.proxies.as_ref().is_none_or(|proxies| !proxies.is_seamless),
             may_be_damaged: contains(setup.damaged, machine.node),

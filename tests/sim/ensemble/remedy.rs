@@ -1,5 +1,5 @@
-//! What the operator does after a disaster: `recover` on the survivor, or `restore` on every member. A script
-//! can also run `repair`.
+//! What the operator does after a disaster: `recover` on the survivor, or `restore` on every member. Without a
+//! disaster, the operator may run `repair`.
 //!
 //! All run the production code on the member's machine. The commands' prompts and the backup's files are left out.
 
@@ -52,6 +52,17 @@ impl Backup {
         }
     }
 
+    /// Returns a backup with the current state of this one, which nothing updates.
+    pub fn frozen(&self) -> Backup {
+        let state = BackupState {
+            tree: self.state.borrow().tree.clone(),
+            updates_left: 0,
+        };
+        Backup {
+            state: Rc::new(RefCell::new(state)),
+        }
+    }
+
     /// Offers the tree of a member that serves clients.
     pub fn offer(&self, tree: &Tree) {
         let state = &mut *self.state.borrow_mut();
@@ -67,23 +78,32 @@ impl Backup {
 /// Runs the command of `remedy` for the member with this configuration. Returns why its process exits.
 ///
 /// # Panics
-/// If the command fails.
-pub async fn apply(remedy: Remedy, config: Config, backup: Backup) -> String {
+/// If the command fails. Only `repair` may fail, and only if the member's files `may_be_damaged`.
+pub async fn apply(remedy: Remedy, config: Config, backup: Backup, may_be_damaged: bool) -> String {
+    if remedy == Remedy::Repair {
+        return repair_member(&config, may_be_damaged).await;
+    }
+
     runtime::sleep(REACTION_TIME).await;
-    let result = match remedy {
-        Remedy::Recover { .. } => recover_survivor(&config).await,
-        Remedy::Restore => restore(&config, &backup).await,
-        Remedy::Repair => {
-            let accept = |_: &DataLoss| true;
-            repair::<SimHost>(&config, accept)
-                .await
-                .expect("exits: the repair succeeds");
-            return format!("{remedy:?} is done");
-        }
+    let result = match remedy.survivor() {
+        Some(_) => recover_survivor(&config).await,
+        None => restore(&config, &backup).await,
     };
     let last_kept = result.unwrap_or_else(|error| panic!("exits: {remedy:?} failed: {}", with_cause(&error)));
     machine::report(Report::Check(CheckEvent::Rewound(last_kept.to_u64())));
     format!("{remedy:?} is done")
+}
+
+/// Runs `repair`, and accepts any loss. Returns why its process exits.
+async fn repair_member(config: &Config, may_be_damaged: bool) -> String {
+    SimHost::disk().wait_for_orphans().await;
+    let accept = |_: &DataLoss| true;
+    let Err(error) = repair::<SimHost>(config, accept).await else {
+        return format!("{:?} is done", Remedy::Repair);
+    };
+    let reason = with_cause(&error);
+    assert!(may_be_damaged, "exits: the repair of intact files failed: {reason}");
+    reason
 }
 
 /// Runs `recover`, and accepts its plan. Returns the last transaction that it keeps.

@@ -10,12 +10,14 @@ use data_dir::recovery::data_paths::DataPaths;
 use futures_lite::future;
 use output::cause::with_cause;
 use process::dump::ThreadDump;
+use process::error::RunError;
 use process::signals::{Stop, StopReason};
 use server::executor::ExecutorContext;
 use server::start::run_executors;
 use shared::channels::BackupPosition;
 use storage::Disk as _;
 use tree::tree::Tree;
+use zab::config::EnsembleConfig;
 
 use super::deployment::LoadedServer;
 use super::durability::Durability;
@@ -27,7 +29,7 @@ use super::program::{Program, Tap};
 use super::quorum_tap::{self, QuorumTap, is_quorum_port};
 use super::repeater::Repeater;
 use super::volume::{VolumeTap, healing_bytes};
-use super::{Process, Report, ServerBug, Setup, log_capture, remedy};
+use super::{Process, Report, ServerBug, Setup, line, log_capture, lost_list, remedy};
 use crate::check::event::{CheckEvent, Chore};
 use crate::check::progress::silence_max;
 use crate::faults::Fault;
@@ -105,6 +107,9 @@ struct ServerTap {
 impl Server {
     /// Starts the server process. After a disaster, the operator's command runs first, as a process of its own.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Server {
+        let remedy = context.take_remedy();
+        let edited = remedy.is_none().then(|| edited_setup(setup, context)).flatten();
+        let setup = edited.as_ref().unwrap_or(setup);
         let start = Server::prepare(setup, context);
         let mut deployment = setup.deployment.clone();
         if setup.switches_overlap && context.random().chance(OVERLAP_OFF_PERCENT) {
@@ -120,12 +125,16 @@ impl Server {
         context.report(Report::Check(CheckEvent::Starts));
 
         let stop = Stop::default();
-        let program = match context.take_remedy() {
-            Some(remedy) => Program::new(
-                setup,
-                context,
-                remedy::apply(remedy, loaded.config, setup.backup.clone()),
-            ),
+        let program = match remedy {
+            Some(remedy) => {
+                let may_be_damaged = contains(setup.damaged, context.id());
+                let main = remedy::apply(remedy, loaded.config, setup.backup.clone(), may_be_damaged);
+                Program::new(setup, context, main)
+            }
+            None if setup.has_lost_list() => {
+                let serving = serve(loaded, stop.clone(), setup.backup_position);
+                Program::new(setup, context, lost_list::check_exit(serving))
+            }
             None => {
                 let serving = serve(loaded, stop.clone(), setup.backup_position);
                 let main = check_exit(serving, context.id(), setup.clone());
@@ -190,6 +199,11 @@ impl Server {
     /// Returns whether the server acts as the leader.
     pub fn leads(&self) -> bool {
         self.tap.monitor.leads()
+    }
+
+    /// Returns whether the server is in a term that another member leads.
+    pub fn follows(&self) -> bool {
+        self.tap.monitor.follows()
     }
 
     /// Handles an event.
@@ -266,33 +280,57 @@ impl Server {
     }
 }
 
+/// Returns the setup of a server whose configuration a fault has changed, or `None` if none has.
+fn edited_setup(setup: &Setup, context: &Context<'_, Process>) -> Option<Setup> {
+    let node = context.id();
+    let faults = context.faults();
+    if faults.contains(&Fault::LostList { node }) {
+        let mut edited = setup.clone();
+        edited.deployment.is_standalone = true;
+        return Some(edited);
+    }
+
+    if faults.iter().find_map(Fault::sole_survivor) != Some(node) {
+        return None;
+    }
+    let list = line(node, "participant") + "\nversion=0";
+    let config = Arc::new(EnsembleConfig::parse(&list).expect("the configuration is valid"));
+    Some(Setup {
+        config,
+        ..setup.clone()
+    })
+}
+
 /// Waits until the server on `node` exits, and returns the reason.
 ///
 /// # Panics
 /// If the server fails although no fault of the run explains that.
-async fn check_exit(serving: impl Future<Output = Result<(), String>>, node: NodeId, setup: Setup) -> String {
+async fn check_exit(serving: impl Future<Output = Result<(), RunError>>, node: NodeId, setup: Setup) -> String {
     let Err(error) = serving.await else {
         return STOPPED.to_owned();
     };
+    let error = with_cause(&error);
 
     // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
     let lacks_address = error.contains("cannot resolve the host name");
     let needs_restart_to_heal = contains(setup.damaged, node) && error.contains("cannot reload the state from disk");
-    let is_expected = contains(setup.may_fail, node) || lacks_address || needs_restart_to_heal;
+    let yields_to_originals = setup.may_meet_originals && error.contains("Joining it would discard the data");
+    let is_expected = contains(setup.may_fail, node) || lacks_address || needs_restart_to_heal || yields_to_originals;
     assert!(is_expected, "exits: a server with a healthy disk failed: {error}");
     error
 }
 
-/// Runs the server until it stops. An error has the text that an operator would read.
-async fn serve(loaded: LoadedServer, stop: Stop, backup_position: Option<u64>) -> Result<(), String> {
+/// Runs the server until it stops.
+async fn serve(loaded: LoadedServer, stop: Stop, backup_position: Option<u64>) -> Result<(), RunError> {
     let LoadedServer { config, plan } = loaded;
     // A real server creates the directory when it locks it.
     let disk = SimHost::disk();
     let paths = DataPaths::new(&config);
-    disk.create_dir(&paths.base).await.map_err(|error| error.to_string())?;
+    let created = disk.create_dir(&paths.base).await;
+    created.map_err(|error| RunError::Fatal(error.to_string()))?;
     disk.wait_for_orphans().await;
 
-    let context = ExecutorContext::new(config, &plan, stop).map_err(|error| with_cause(&error))?;
+    let context = ExecutorContext::new(config, &plan, stop)?;
     let positions = context.backups.positions.clone();
     let report_position = async {
         if let Some(after) = backup_position.map(ids::Zxid::from_u64) {
@@ -302,9 +340,7 @@ async fn serve(loaded: LoadedServer, stop: Stop, backup_position: Option<u64>) -
     };
     let dump = ThreadDump::default();
     let running = Box::pin(run_executors::<SimHost>(&plan, context, &dump));
-    future::or(running, report_position)
-        .await
-        .map_err(|error| with_cause(&error))
+    future::or(running, report_position).await
 }
 
 impl ServerTap {

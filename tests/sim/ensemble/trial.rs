@@ -17,13 +17,14 @@ use super::extra_faults::{
     prepare_full_server, replace_observers, restart_all, wipe,
 };
 use super::operator::Operator;
-use super::{Process, ServerBug, Setup, features, line, log_capture};
+use super::remedy::Backup;
+use super::{Process, ServerBug, Setup, features, interventions, line, log_capture};
 use crate::check::progress::STEADY;
 use crate::choice::RandomDuration;
 use crate::faults::leader::LeaderFault;
 use crate::faults::ranges::RandomRanges;
 use crate::faults::{CrashPoint, Fault, FaultPlan, PlanLimits, Profile, blips};
-use crate::network::NetworkQuality;
+use crate::network::{NetworkQuality, first_nodes};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::trace::Detail;
@@ -44,6 +45,9 @@ const SPAN_OF_WIPES: RandomDuration = RandomDuration {
 const EXTRA_SPAN: Micros = 4 * SECOND;
 /// The duration of the fault phase for each member, when the members fail in turn.
 const SPAN_PER_MEMBER: Micros = 5 * SECOND;
+
+/// In `operators`: the number of updates in the backup, from which an unrelated ensemble may be restored.
+const BACKUP_UPDATES: usize = 20;
 
 /// The number of faults in the `blips` profile.
 const BLIP_ROUNDS: Micros = 3;
@@ -122,6 +126,8 @@ pub struct RunParams {
     /// The number of servers that are not members initially.
     pub(super) joiners: usize,
     pub(super) has_groups: bool,
+    /// The number of machines for outsiders, which follow the other `nodes`.
+    pub(super) outsiders: usize,
     /// The duration of the fault phase.
     pub span: Micros,
     /// The quality of the network.
@@ -142,9 +148,11 @@ impl RunParams {
         let RunParams {
             mut setup,
             nodes,
+            outsiders,
             quality,
             ..
         } = self;
+        setup.outsiders = first_nodes(outsiders) << nodes;
         features::draw_overlap(seed, &mut setup);
         features::draw_bootstrap(seed, profile, &mut setup.deployment);
         // After a majority was wiped, the members that have data may refuse to join it.
@@ -155,7 +163,7 @@ impl RunParams {
         let config = WorldConfig {
             seed,
             setup,
-            nodes,
+            nodes: nodes + outsiders,
             quality,
             plan,
             detail,
@@ -178,7 +186,7 @@ impl EnsembleTrial {
 
         let needs_majorities = matches!(
             self.profile,
-            Profile::Members | Profile::Wipes | Profile::Rolling | Profile::Lasting
+            Profile::Members | Profile::Wipes | Profile::Rolling | Profile::Lasting | Profile::Operators
         );
         let may_have_groups = !needs_majorities && voters >= 3;
         let text = config_text(random, voters, members, may_have_groups);
@@ -208,6 +216,7 @@ impl EnsembleTrial {
             observers,
             joiners,
             has_groups: text.contains("group"),
+            outsiders: 0,
             span: self.draw_span(random, servers),
             quality: self.draw_quality(random),
         }
@@ -218,12 +227,19 @@ impl EnsembleTrial {
     pub(super) fn draw_direct(&self, random: &mut Random) -> RunParams {
         let mut params = self.draw(random);
         params.setup.workload = Workload::draw(random, self.profile, DIRECT_FOCUS_PERCENT);
-        let is_long_already = matches!(self.profile, Profile::Wipes | Profile::Rolling | Profile::Lasting);
+        let is_long_already = matches!(
+            self.profile,
+            Profile::Wipes | Profile::Rolling | Profile::Lasting | Profile::Operators
+        );
         if !is_long_already {
             params.nodes += random.number_in(EXTRA_CLIENTS);
         }
         if matches!(self.profile, Profile::Calm | Profile::Failovers) {
             params.span += EXTRA_SPAN;
+        }
+        if self.profile == Profile::Operators {
+            params.outsiders = interventions::OUTSIDER_NODES;
+            params.setup.backup = Backup::with_updates(BACKUP_UPDATES);
         }
         params
     }
@@ -253,7 +269,7 @@ impl EnsembleTrial {
     fn draw_quality(&self, random: &mut Random) -> NetworkQuality {
         let may_be_rough = !matches!(
             self.profile,
-            Profile::Calm | Profile::Rolling | Profile::Lasting | Profile::Blips
+            Profile::Calm | Profile::Rolling | Profile::Lasting | Profile::Blips | Profile::Operators
         );
         if may_be_rough && random.chance(ROUGH_NETWORK_PERCENT) {
             NetworkQuality::ROUGH
@@ -269,6 +285,7 @@ impl EnsembleTrial {
             Profile::Members => &[2, 3, 3, 4],
             Profile::Wipes | Profile::Failovers | Profile::Isolation | Profile::Blips => &[3, 3, 3, 4, 5],
             Profile::Lasting => &[3, 3, 3, 4, 5, 5],
+            Profile::Operators => &[2, 3, 3, 3, 3, 3, 3, 4, 5, 5],
             Profile::Rolling => &[3, 3, 3, 3, 3, 3, 3, 3, 4, 5],
             _ => &[1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
         };
@@ -381,6 +398,9 @@ impl Trial for EnsembleTrial {
         if let Some(run) = DirectedRun::of(self.profile, seed, &params) {
             return run.plan(&mut random, &params);
         }
+        if self.profile == Profile::Operators {
+            return interventions::plan(&mut random, &params);
+        }
         let mut plan = self.draw_plan(&mut random, &params);
         if self.stresses_recovery() && random.chance(INTERRUPTED_CHANGES_PERCENT) {
             interrupt_file_changes(&mut random, &mut plan, &params);
@@ -455,6 +475,9 @@ impl EnsembleTrial {
         if let Some(style) = DamageStyle::of(self.profile, seed) {
             style.prepare(random, setup);
         }
+        if self.profile == Profile::Operators && setup.damaged != 0 {
+            DamageStyle::Mixed.prepare(random, setup);
+        }
 
         if plan.has(needs_large_writes) && random.chance(LARGE_WRITES_PERCENT) {
             setup.deployment.segment_kib = 64;
@@ -467,8 +490,11 @@ impl EnsembleTrial {
         }
 
         // In `members`, a replaced server's old directory stays on its volume. In `rolling` and `lasting`, the members
-        // without a fault must never refuse a write.
-        let may_limit_volume = !matches!(self.profile, Profile::Members | Profile::Rolling | Profile::Lasting);
+        // without a fault must never refuse a write. In `operators`, `repair` must have space.
+        let may_limit_volume = !matches!(
+            self.profile,
+            Profile::Members | Profile::Rolling | Profile::Lasting | Profile::Operators
+        );
         if random.chance(SMALL_VOLUME_PERCENT) && may_limit_volume {
             features::limit_volume(random, &mut setup.deployment);
         }

@@ -151,6 +151,7 @@ impl FaultPlan {
             | Profile::Disks
             | Profile::Clocks
             | Profile::Members
+            | Profile::Operators
             | Profile::Chaos => draw_mix(random, weights(profile), limits),
         };
         FaultPlan::new(faults, limits.span)

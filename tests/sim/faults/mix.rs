@@ -104,6 +104,18 @@ const MEMBERS_MIX: &[(Kind, u32)] = &[
     (Kind::NewAddress, 1),
 ];
 
+/// The kinds of faults that accompany those of the operators, each with its relative frequency.
+const OPERATORS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 8),
+    (Kind::Pause, 1),
+    (Kind::OneWay, 2),
+    (Kind::Partition, 4),
+    (Kind::SlowLink, 1),
+    (Kind::Break, 2),
+    (Kind::SlowDisk, 1),
+    (Kind::Stop, 2),
+];
+
 /// The kinds of faults in the `chaos` profile, each with its relative frequency.
 const CHAOS_MIX: &[(Kind, u32)] = &[
     (Kind::Crash, 10),
@@ -142,6 +154,7 @@ fn frequencies(profile: Profile) -> &'static [(Kind, u32)] {
         Profile::Clocks => CLOCKS_MIX,
         Profile::Members => MEMBERS_MIX,
         Profile::Chaos => CHAOS_MIX,
+        Profile::Operators => OPERATORS_MIX,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::schedule::{MILLI, Micros};
 
 /// How long the effects of a fault outlast it: TCP retransmits within 600 ms, and members notice a dead link within a
 /// second.
-const AFTERMATH: Micros = 1200 * MILLI;
+pub const AFTERMATH: Micros = 1200 * MILLI;
 
 impl FaultPlan {
     /// Returns whether no fault affects these nodes, or the links between them, from `from` to `to`.
@@ -104,6 +104,8 @@ impl Fault {
             | Self::FailingWrite { node, .. }
             | Self::FailingCall { node, .. }
             | Self::FailingTruncation { node, .. }
+            | Self::LostList { node }
+            | Self::TakenAddress { node, .. }
             | Self::FullDisk { node } => contains(nodes, node),
             Self::StaleDns { node, target } => contains(nodes, node) && contains(nodes, target),
             Self::SlowLink { from, to, .. } | Self::NarrowLink { from, to, .. } => {
@@ -115,6 +117,8 @@ impl Fault {
             }
             Self::OnLeader { servers, .. } => nodes & first_nodes(servers) != 0,
             Self::Disaster { .. } => true,
+            // An intervention needs a crash to have an effect, and an outsider must have none.
+            Self::Intervention { .. } | Self::Outsider { .. } => false,
             Self::Loss { .. } | Self::WallJump { .. } | Self::Drift { .. } => false,
         }
     }

@@ -4,7 +4,7 @@ use support::random::Random;
 
 use super::{Node, NodeId};
 use crate::disk::SimDisk;
-use crate::faults::Remedy;
+use crate::faults::{Fault, Remedy};
 use crate::network::Subnet;
 use crate::schedule::Micros;
 use crate::stream::{StreamId, Streams};
@@ -77,6 +77,7 @@ pub struct Context<'a, N: Node> {
     pub(super) subnets: &'a [Subnet],
     pub(super) outputs: &'a mut Vec<Output<N>>,
     pub(super) remedy: &'a mut Option<Remedy>,
+    pub(super) faults: &'a [Fault],
     pub(super) wants_notes: bool,
     pub(super) is_quiet: bool,
     /// When the planned faults begin, in order.
@@ -119,6 +120,11 @@ impl<N: Node> Context<'_, N> {
     /// Returns what the operator does on this machine before its server starts, once after each disaster.
     pub fn take_remedy(&mut self) -> Option<Remedy> {
         self.remedy.take()
+    }
+
+    /// Returns the active faults that the process on this machine has to simulate. Some decide how it starts.
+    pub fn faults(&self) -> &[Fault] {
+        self.faults
     }
 
     /// Sets a timer that fires after `delay` on this machine's monotonic clock, unless the process ends first.

@@ -88,9 +88,21 @@ impl<N: Node> World<N> {
 
     /// Crashes all servers. Those on which the operator runs a command start again at once.
     pub(super) fn disaster_begins(&mut self, servers: usize, remedy: Remedy) {
+        // The survivor and the clients keep their edited lists, so this fault is never removed.
+        if matches!(remedy, Remedy::RecoverAlone { .. }) {
+            for machine in &mut self.machines {
+                machine.faults.push(Fault::Disaster { servers, remedy });
+            }
+        }
+
         for node in 0..servers {
-            let keeps_disk = remedy == Remedy::Recover { survivor: node };
-            self.crash(node, if keeps_disk { Crash::Power } else { Crash::Wiped });
+            if remedy.survivor() == Some(node) {
+                self.crash(node, Crash::Power);
+            } else {
+                let machine = &mut self.machines[node];
+                machine.saved_files = Some(machine.disk.mem().crash());
+                self.crash(node, Crash::Wiped);
+            }
 
             if remedy.runs_on(node) {
                 self.machines[node].remedy = Some(remedy);
@@ -101,8 +113,11 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Starts the servers that have stayed down since a disaster.
+    /// Starts the servers that have stayed down since a disaster, unless the survivor serves alone.
     pub(super) fn disaster_ends(&mut self, servers: usize, remedy: Remedy) {
+        if matches!(remedy, Remedy::RecoverAlone { .. }) {
+            return;
+        }
         for node in (0..servers).filter(|node| !remedy.runs_on(*node)) {
             self.machines[node].down_faults -= 1;
             self.boot(node);

@@ -146,6 +146,10 @@ impl<N: Node> World<N> {
             Fault::FullDisk { node } => self.machines[node].begin_full_disk(),
             Fault::WallJump { node, by_ms } => self.machines[node].clock.jump(by_ms),
             Fault::Drift { node, ppm } => self.machines[node].clock.set_drift(now, ppm),
+            Fault::Intervention { node, intervention } => self.intervene(node, intervention),
+            Fault::LostList { node } => self.machines[node].faults.push(fault),
+            Fault::Outsider { node, outsider } => self.outsider_begins(node, outsider),
+            Fault::TakenAddress { node, by } => self.network.set_taken_by(node, Some(by)),
         }
     }
 
@@ -183,7 +187,11 @@ impl<N: Node> World<N> {
             Fault::Loss { .. } => self.network.set_extra_loss(0),
             Fault::SlowLink { from, to, .. } => self.network.set_extra(from, to, 0),
             Fault::NarrowLink { from, to, .. } => self.network.set_byte_time(from, to, 0),
-            Fault::Break { .. } | Fault::Stop { .. } | Fault::Damage { .. } | Fault::NewAddress { .. } => {}
+            Fault::Break { .. }
+            | Fault::Stop { .. }
+            | Fault::Damage { .. }
+            | Fault::NewAddress { .. }
+            | Fault::Intervention { .. } => {}
             Fault::SlowDisk { node, .. } => self.machines[node].disk.set_slowness(1),
             Fault::FailingSync { node, .. } | Fault::FailingWrite { node, .. } => {
                 self.machines[node].disk.mem().clear_faults();
@@ -194,6 +202,9 @@ impl<N: Node> World<N> {
             Fault::FullDisk { node } => self.machines[node].end_full_disk(),
             Fault::WallJump { node, by_ms } => self.machines[node].clock.jump(-by_ms),
             Fault::Drift { node, .. } => self.machines[node].clock.set_drift(now, 0),
+            Fault::LostList { node } => self.machines[node].remove_fault(&fault),
+            Fault::Outsider { node, .. } => self.outsider_ends(node),
+            Fault::TakenAddress { node, .. } => self.network.set_taken_by(node, None),
         }
     }
 

@@ -72,6 +72,7 @@ impl<N: Node> World<N> {
             subnets: self.network.subnets(),
             outputs: &mut self.outputs,
             remedy: &mut machine.remedy,
+            faults: &machine.faults,
             wants_notes: self.trace.wants(Detail::Notes),
             is_quiet: now >= self.plan.quiet_from,
             fault_times: &self.fault_times,

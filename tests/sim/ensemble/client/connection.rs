@@ -4,6 +4,7 @@ use super::link::{Link, Received};
 use super::watches::Watches;
 use super::{Client, FirstXid, HANDSHAKE_TIMEOUT, ORDINARY_USERS, RESUME_AFTER_CLOSE_PERCENT, USERS, last_write};
 use crate::ensemble::{CLIENT_PORT, Process, Report};
+use crate::faults::Fault;
 use crate::faults::ranges::RandomRanges;
 use crate::model::request::{Action, Dialect, FLAGS_PATH, OpResult, Request};
 use crate::model::wire::encode::Handshake;
@@ -33,11 +34,12 @@ const BACKOFF_MAX: Micros = 200 * MILLI;
 impl Client {
     /// Chooses a server or a proxy and the terms of the handshake, and starts to connect.
     pub(super) fn dial(&mut self, context: &mut Context<'_, Process>) {
+        let sole_survivor = context.faults().iter().find_map(Fault::sole_survivor);
         let random = context.random();
         let node = match (self.node, &self.setup.proxies) {
             (Some(last), _) if random.chance(self.setup.workload.return_percent) => last,
             (_, Some(proxies)) => proxies.choose_node(self.setup.servers, random),
-            (_, None) => random.below(self.setup.servers),
+            (_, None) => sole_survivor.unwrap_or_else(|| random.below(self.setup.servers)),
         };
         self.node = Some(node);
 

@@ -37,6 +37,7 @@ impl ServerMonitor {
 impl Monitor for ServerMonitor {
     fn on_loaded(&self, tree: &Tree, epochs: Epochs, generation: u64, is_damaged: bool) {
         let member = self.machine.node;
+        assert!(!self.has_lost_list, "member lists: n{member} starts without its list");
         self.on_tree_replaced(tree);
         if is_damaged {
             assert!(
