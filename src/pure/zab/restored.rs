@@ -33,6 +33,9 @@ use crate::vote::Notification;
 /// backup.
 pub const EPOCH_GAP: u32 = 1 << 16;
 
+/// The lowest epoch that is attributed to the wall clock, and so to a restore or recovery. Elections do not reach it.
+pub const CLOCK_EPOCH_MIN: Epoch = Epoch::new(1 << 24);
+
 /// Epochs that a leader skips when empty members replace a lost majority. The lost members must have held fewer
 /// elections than this without that leader.
 ///
@@ -132,6 +135,18 @@ impl Epochs {
         Epochs {
             accepted,
             origin: DataOrigin::Decided(EnsembleId::new_seed(RECOVERY_MARK, random)),
+            ..self
+        }
+    }
+
+    /// Returns the epochs of a newly restored or recovered member, changed so that its first leader only has to begin
+    /// above `used`. This is for data whose skip would end ahead of the clock. The distance between the two epochs, by
+    /// which a seed is recognised, is kept by lowering the current epoch.
+    #[must_use]
+    pub fn without_skip(self, used: Epoch) -> Epochs {
+        Epochs {
+            accepted: used,
+            current: Epoch::new(self.current.to_u32().saturating_sub(EPOCH_GAP)),
             ..self
         }
     }

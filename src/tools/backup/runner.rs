@@ -25,7 +25,7 @@ use std::time::Instant;
 
 use ids::Zxid;
 use jiff::Span;
-use zab::restored::EPOCH_GAP;
+use zab::restored::{CLOCK_EPOCH_MIN, EPOCH_GAP};
 
 use crate::damage::DamagedFile;
 use crate::point_in_time::time_ago;
@@ -393,7 +393,7 @@ fn warn_of(failures: &[(String, SourceError)]) {
 /// recognized by its `epoch`.
 fn reject_older(server: Zxid, epoch: Option<u32>, backup_last: Option<Zxid>) -> Result<(), SourceError> {
     match backup_last {
-        Some(backup) if server < backup && !is_just_restored(server, epoch) => {
+        Some(backup) if server < backup && !is_just_restored(server, epoch, backup) => {
             Err(SourceError::Older { server, backup })
         }
         _ => Ok(()),
@@ -478,7 +478,31 @@ async fn add_snapshot(
 
 /// Returns whether a member whose last zxid is `last` has had no write since a restore. A restore advances the epoch by
 /// about `EPOCH_GAP`. A distance of more than half of that, between the member's `epoch` and the epoch of `last`, is
-/// therefore attributed to a restore.
-fn is_just_restored(last: Zxid, epoch: Option<u32>) -> bool {
-    epoch.is_some_and(|epoch| epoch.saturating_sub(last.epoch().to_u32()) > EPOCH_GAP / 2)
+/// therefore attributed to a restore. Data whose epoch came from the clock may skip nothing, and then only begins after
+/// the epoch of `backup_last`.
+fn is_just_restored(last: Zxid, epoch: Option<u32>, backup_last: Zxid) -> bool {
+    let Some(epoch) = epoch else { return false };
+    let has_skipped = epoch.saturating_sub(last.epoch().to_u32()) > EPOCH_GAP / 2;
+    let is_restored_again = last.epoch() >= CLOCK_EPOCH_MIN && epoch > backup_last.epoch().to_u32();
+    has_skipped || is_restored_again
+}
+
+#[cfg(test)]
+mod tests {
+    use ids::Epoch;
+
+    use super::*;
+
+    #[test]
+    fn a_member_that_was_restored_without_a_skip_is_not_older_than_its_backup() {
+        let epoch = CLOCK_EPOCH_MIN.to_u32();
+        let is_accepted = |data_epoch, member_epoch| {
+            let zxid = |counter| Zxid::new(Epoch::new(data_epoch), counter);
+            reject_older(zxid(1), Some(member_epoch), Some(zxid(2))).is_ok()
+        };
+
+        assert!(is_accepted(epoch, epoch + 2));
+        assert!(!is_accepted(epoch, epoch));
+        assert!(!is_accepted(7, 9));
+    }
 }

@@ -118,8 +118,11 @@ pub async fn recover<H: Host>(
     }
 
     save(config, &survivor, recovered_epochs(&survivor)).await?;
-    epoch_clock::wait_for_next_epoch().await;
-    Ok(recorded_recovery(survivor.epochs()))
+    let recovered = recorded_recovery(survivor.epochs());
+    if let Some(recovered) = &recovered {
+        epoch_clock::wait_until(recovered.first_epoch).await;
+    }
+    Ok(recovered)
 }
 
 /// Returns a new recovery seed, with epochs that no earlier history can have used.
@@ -128,13 +131,16 @@ fn recovered_epochs(survivor: &Survivor<impl Host>) -> Epochs {
     // A list's version is the zxid of its reconfiguration. Treat the epoch of the committed list's version as used, so
     // that a later reconfiguration gets a higher version than that list.
     let list_epoch = Zxid::from_u64(survivor.electorate.committed().version()).epoch();
-    let used = list_epoch.max(survivor.last.epoch());
+    let used = list_epoch.max(survivor.last.epoch()).max(epochs.accepted);
     let random_seed = random::bits() as u32;
     let mut recovered = epochs.recovered(used, random_seed);
+    if !epoch_clock::may_skip(used, Some(epoch_clock::now_ms())) {
+        recovered = recovered.without_skip(used);
+    }
 
     // An earlier restore, or the recovery of another survivor, can have used every epoch below `first_epoch`. A leader
     // chooses an epoch above the accepted one, so raise the accepted epoch to just below `first_epoch`.
-    let first_epoch = epoch_clock::next_epoch(epochs.accepted.max(used), None);
+    let first_epoch = epoch_clock::next_epoch(used);
     let last_skipped = Epoch::new(first_epoch.to_u32().saturating_sub(1));
     recovered.accepted = recovered.accepted.max(last_skipped);
     recovered

@@ -4,6 +4,7 @@ mod kept_writes;
 mod lost_writes;
 mod repaired;
 mod standalone_runs;
+mod token_order;
 
 use std::fs;
 use std::io::{self, Write};

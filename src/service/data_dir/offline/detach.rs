@@ -46,7 +46,6 @@ pub async fn detach(config: &Config) -> Result<Detached, RunError> {
     restored::finish(config)?;
     let detached = prepare(config).await?;
     restored::finish(config)?;
-    epoch_clock::wait_for_next_epoch().await;
     Ok(detached)
 }
 
@@ -88,7 +87,8 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
         restored_from: Some(original),
     };
     let unfinished = import::begin(config)?;
-    import::write_state(&OsDisk::new(), &unfinished, config, &mut tree, history).await?;
+    let first_epoch = import::write_state(&OsDisk::new(), &unfinished, config, &mut tree, history).await?;
+    epoch_clock::wait_until(first_epoch).await;
     restored::keep_replaced(&paths)?;
     restored::commit(config)?;
     Ok(Detached {

@@ -61,8 +61,7 @@ pub(super) struct History {
 pub(super) struct Original {
     /// The highest zxid that the original is known to have used.
     pub(super) last_zxid: Zxid,
-    /// When the original was last known to be in the epoch of `last_zxid`, in milliseconds since 1970. `None` means
-    /// now.
+    /// When the original was last known to be in the epoch of `last_zxid`, in milliseconds since 1970.
     pub(super) seen_at_ms: Option<i64>,
 }
 
@@ -92,11 +91,6 @@ pub async fn import<I: Into<ImportInput>>(
         let text = format!("cannot rename {}: {error}", unfinished.display());
         return Err(RunError::DataDirectory(text.into()));
     }
-
-    let is_restore = state.continued_to.is_some();
-    if is_restore {
-        epoch_clock::wait_for_next_epoch().await;
-    }
     Ok(state)
 }
 
@@ -124,7 +118,7 @@ pub async fn prepare<I: Into<ImportInput>>(
             ));
         }
     };
-    write(
+    let first_epoch = write(
         &OsDisk::new(),
         &unfinished,
         config,
@@ -134,6 +128,7 @@ pub async fn prepare<I: Into<ImportInput>>(
         state.continued_at_ms,
     )
     .await?;
+    epoch_clock::wait_until(first_epoch).await;
 
     if let Some(source) = source {
         let saved = source.save(config, &unfinished.base, state.tree.last_zxid());
@@ -195,7 +190,8 @@ fn cannot(action: &str, paths: &DataPaths, error: &io::Error) -> RunError {
 }
 
 /// Writes a server's state to `paths`. For a restore, `original_last_zxid` and `original_seen_at_ms` describe the
-/// original, like `continued_to` and `continued_at_ms` in [`ImportedState`].
+/// original, like `continued_to` and `continued_at_ms` in [`ImportedState`]. Returns the first epoch after a restore, or
+/// epoch 0 for an import.
 ///
 /// # Errors
 /// If the state cannot be written.
@@ -207,7 +203,7 @@ pub async fn write(
     epochs: MemberEpochs,
     original_last_zxid: Option<Zxid>,
     original_seen_at_ms: Option<i64>,
-) -> Result<(), RunError> {
+) -> Result<Epoch, RunError> {
     let restored_from = original_last_zxid.map(|last_zxid| Original {
         last_zxid,
         seen_at_ms: original_seen_at_ms,
@@ -216,14 +212,14 @@ pub async fn write(
     write_state(disk, paths, config, tree, history).await
 }
 
-/// Writes the snapshot, the epochs of a member, and the identity to `paths`.
+/// Writes the snapshot, the epochs of a member, and the identity to `paths`. Returns what [`write`] does.
 pub(super) async fn write_state(
     disk: &impl Disk,
     paths: &DataPaths,
     config: &Config,
     tree: &mut Tree,
     history: History,
-) -> Result<(), RunError> {
+) -> Result<Epoch, RunError> {
     if history.restored_from.is_some() || config.membership.is_none() {
         copy::clear_members(tree);
     } else if let Some(members) = copy::other_members(config, tree) {
@@ -241,12 +237,18 @@ pub(super) async fn write_state(
         skip_to: first_new_zxid(config, tree, history),
         ..Identity::default()
     };
+    let mut first_epoch = identity.skip_to.epoch();
     if let Some(membership) = &config.membership {
-        epochs::write_first(disk, paths, member_epochs(membership, tree, history)).await?;
+        let epochs = member_epochs(membership, tree, history);
+        epochs::write_first(disk, paths, epochs).await?;
+        if history.restored_from.is_some() {
+            first_epoch = first_epoch.max(Epoch::new(epochs.accepted.to_u32().saturating_add(1)));
+        }
     }
 
     let mut identity_file = IdentityFile::open(disk, paths.identity()).await?;
-    identity_file.save(disk, identity).await
+    identity_file.save(disk, identity).await?;
+    Ok(first_epoch)
 }
 
 /// Returns the lowest zxid that a restored server may use, or zero for an import.
@@ -258,13 +260,13 @@ fn first_new_zxid(config: &Config, tree: &Tree, history: History) -> Zxid {
         return Zxid::ZERO;
     };
     let used_epoch = original.last_zxid.epoch().max(history.epochs.accepted);
-    let after_earlier_restores = Zxid::new(epoch_clock::next_epoch(used_epoch, original.seen_at_ms), 1);
+    let after_earlier_restores = Zxid::new(epoch_clock::next_epoch(used_epoch), 1);
     if config.membership.is_some() {
         // A member need not skip the original's zxids here, because `member_epochs` gives it epochs above them.
         return after_earlier_restores;
     }
 
-    let after_original = first_unused_zxid(original.last_zxid).max(after_later_elections(tree.last_zxid()));
+    let after_original = first_unused_zxid(original.last_zxid).max(after_later_elections(tree.last_zxid(), original));
     after_earlier_restores.max(after_original)
 }
 
@@ -280,7 +282,12 @@ fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epoc
     // that a later reconfiguration gets a higher version than that list.
     let list_epoch = Zxid::from_u64(membership.version).epoch();
     let highest_epoch = history.epochs.accepted.max(unused_epoch).max(list_epoch);
-    restored_epochs(tree, highest_epoch)
+    let epochs = restored_epochs(tree, highest_epoch);
+    if epoch_clock::may_skip(tree.last_zxid().epoch(), original.seen_at_ms) {
+        epochs
+    } else {
+        epochs.without_skip(highest_epoch)
+    }
 }
 
 fn imported_epochs(epochs: MemberEpochs) -> Epochs {
@@ -293,12 +300,13 @@ fn imported_epochs(epochs: MemberEpochs) -> Epochs {
 }
 
 /// Returns a zxid above the epochs that the original ensemble may have reached by elections after `last`. Returns zero
-/// for a state in epoch 0, which comes from a standalone server.
-fn after_later_elections(last: Zxid) -> Zxid {
-    match last.epoch().to_u32() {
-        0 => Zxid::ZERO,
-        epoch => Zxid::new(Epoch::new(epoch.saturating_add(EPOCH_GAP)), 1),
+/// for a state in epoch 0, which comes from a standalone server, and if the clock has to provide that zxid.
+fn after_later_elections(last: Zxid, original: Original) -> Zxid {
+    let epoch = last.epoch();
+    if epoch == Epoch::default() || !epoch_clock::may_skip(epoch, original.seen_at_ms) {
+        return Zxid::ZERO;
     }
+    Zxid::new(Epoch::new(epoch.to_u32().saturating_add(EPOCH_GAP)), 1)
 }
 
 /// Returns epochs whose ensemble id depends on the state alone, so that members restored one by one agree on it.

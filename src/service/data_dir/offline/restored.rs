@@ -17,7 +17,6 @@ use storage::lock::LOCK_NAME;
 use tree::tree::TreeOptions;
 use user_file::durable;
 
-use super::epoch_clock;
 use super::import::prepare;
 use crate::recovery::advice::unused_sibling;
 use crate::recovery::data_paths::{DataPaths, is_restore_pending};
@@ -37,7 +36,6 @@ pub async fn restore(
     read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
 ) -> Result<ImportedState, RunError> {
     let state = prepare(config, read).await?;
-    epoch_clock::wait_for_next_epoch().await;
     commit(config)?;
     Ok(state)
 }

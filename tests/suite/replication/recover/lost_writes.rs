@@ -51,7 +51,7 @@ fn open_pairs<const COUNT: usize>(address: SocketAddr) -> [ClientPair; COUNT] {
 }
 
 /// Repeats a handshake until the server answers it. An expired session gets the id 0.
-fn resume(address: SocketAddr, handshake: &Handshake) -> Session {
+pub(super) fn resume(address: SocketAddr, handshake: &Handshake) -> Session {
     wait::value("the handshake is answered", || {
         Session::handshake(address, handshake).ok()
     })
@@ -192,7 +192,8 @@ fn restore(server: &Server, backups: &TempDir) {
     restore_to(&server.data_dir(), &server.config_path(), backups.path());
 }
 
-fn restore_to(data_dir: &Path, config: &Path, backups: &Path) {
+/// Replaces the data of a stopped server with the newest state in `backups`.
+pub(super) fn restore_to(data_dir: &Path, config: &Path, backups: &Path) {
     fs::remove_dir_all(data_dir.join("version-2")).expect("the directory is ours");
     let words = ["restore", &backups.display().to_string()];
     ringkeeper(&words, Some(config)).expect_success("restore");
@@ -234,17 +235,15 @@ fn take_lock(address: SocketAddr, session: &Handshake) -> (Session, i64) {
 
 /// Waits until the clock has caught up with `epoch`.
 ///
-/// An epoch is the time in seconds, plus or minus whole days. Several elections in one second put it ahead of the
-/// clock, and a restore is only sure to choose a higher epoch once that lead is gone.
-fn wait_until_clock_reaches(epoch: i64) {
-    const DAY_S: i64 = 86_400;
-    const LEAD_MAX_S: i64 = 9;
+/// An epoch is the time in seconds since 2023. Several elections in one second put it a little ahead of the clock, and a
+/// restore is only sure to choose a higher epoch once the clock has passed it.
+pub(super) fn wait_until_clock_reaches(epoch: i64) {
+    const START_OF_2023_S: i64 = 1_672_531_200;
+    const AHEAD_MAX_S: i64 = 9;
     until("the clock has caught up with the elections", || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later");
-        let lead_s = (epoch - now.as_secs().cast_signed()).rem_euclid(DAY_S);
-        // Modulo a day, an epoch that is behind the clock has a very large lead.
-        let is_ahead = (1..=LEAD_MAX_S).contains(&lead_s);
-        !is_ahead
+        let ahead_s = START_OF_2023_S + epoch - now.as_secs().cast_signed();
+        !(1..=AHEAD_MAX_S).contains(&ahead_s)
     });
 }
 
@@ -268,7 +267,7 @@ fn assert_lock_passes_on(address: SocketAddr, session: &Handshake, roll_back: im
 }
 
 /// Kills all members, restores them in parallel, and waits until they agree on a leader.
-fn restore_all(ensemble: &mut Ensemble, backups: &Path) {
+pub(super) fn restore_all(ensemble: &mut Ensemble, backups: &Path) {
     for index in 0..3 {
         ensemble.kill(index);
     }
@@ -287,7 +286,7 @@ fn restore_all(ensemble: &mut Ensemble, backups: &Path) {
 }
 
 /// Regression: two restores of the same backup continued with the same zxids. The second round repeats the test with a
-/// backup of the restored ensemble, whose epochs are ahead of the clock.
+/// backup of the restored ensemble, whose epoch comes from the clock.
 #[test]
 fn a_second_restore_of_an_ensemble_ends_the_locks_of_the_first() {
     let mut ensemble = start(3, settings().admin_port());
