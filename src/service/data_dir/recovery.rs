@@ -28,6 +28,7 @@ pub mod load;
 pub mod read_ahead;
 pub mod repair;
 pub(crate) mod replay;
+pub(crate) mod short_copy;
 pub(crate) mod stamp;
 pub(crate) mod standalone_run;
 pub(crate) mod zookeeper_files;
@@ -262,7 +263,9 @@ async fn recover_with<H: Host>(
     }
 
     let is_standalone = config.membership.is_none();
-    if !is_standalone && let Some(short_log) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
+    if is_standalone {
+        short_copy::accept(&disk, &paths, &mut identity_file).await?;
+    } else if let Some(short_log) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
         if !may_heal {
             return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
         }

@@ -49,7 +49,7 @@ use wait::WaitRule;
 /// later damage to that batch would look like a write that a crash interrupted.
 const IDLE_BEFORE_MARK: Duration = Duration::from_secs(1);
 
-/// A busy member records the end of its log after this many times [`IDLE_BEFORE_MARK`]. Each record takes two syncs.
+/// A busy server records the end of its log after this many times [`IDLE_BEFORE_MARK`]. Each record takes two syncs.
 const BUSY_ROUNDS_PER_RECORD: u64 = 10;
 
 /// Delay between attempts to create a segment on a full disk, and between checks of the free space.
@@ -197,7 +197,7 @@ where
         }
     }
 
-    /// Confirms the last batch with an empty one once the log has been idle for [`IDLE_BEFORE_MARK`]. A member then
+    /// Confirms the last batch with an empty one once the log has been idle for [`IDLE_BEFORE_MARK`]. The server then
     /// records the end of its log, and also does so periodically while it is busy.
     async fn mark_when_idle(self) {
         let mut before = self.log.taken();

@@ -96,13 +96,7 @@ impl Chores {
         // Only an idle member has a deadline, so each change of its files starts the time again.
         self.due.remove(&(member, Chore::RecordEnd));
         let is_outdated = disk.recorded_end.is_some_and(|end| end.reached < disk.durable.last);
-        self.set(
-            member,
-            Chore::RecordEnd,
-            is_outdated && !rules.is_standalone,
-            now,
-            rules,
-        );
+        self.set(member, Chore::RecordEnd, is_outdated, now, rules);
     }
 
     /// Returns where the log of `member` ended when its newest snapshot appeared. A server counts the transactions that

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use storage::disk::BLOCK;
 use storage::mem::{Call, block_on};
 use storage::{Disk, MemDisk};
 use support::wire::{code, opcode};
@@ -263,6 +264,26 @@ fn a_server_does_not_start_from_the_snapshot_of_its_own_copy() {
         write_files(&server, 0, &of_copy, Tool::Renaming);
         let error = refusal(&mut server);
         assert!(error.contains(MIXED), "{error}");
+    });
+}
+
+/// Regression: a standalone server recorded the end of its log only when it started and stopped. After a kill, it took
+/// the zeros for space that it had never used, and served without the writes.
+#[test]
+fn a_killed_server_refuses_a_log_whose_last_blocks_are_zeros() {
+    for_seeds(SEEDS, |seed| {
+        let (mut server, mut session) = start_filled(seed, 1, &[FEW_SNAPSHOTS]);
+        for path in ["/one", "/two", "/three"] {
+            session.create(path, &[1; 3000], PERSISTENT).expect("it serves");
+        }
+        server.run_for(3 * SECOND);
+        server.kill(&[0]);
+
+        let (segment, offset) = server.find_in_log(0, "/three").expect("the server has logged it");
+        let erase_end = |bytes: &mut Vec<u8>| bytes[offset - offset % BLOCK..].fill(0);
+        server.damage(0, |disk| disk.corrupt(&segment, erase_end));
+        let error = refusal(&mut server);
+        assert!(error.contains("this server had already reached"), "{error}");
     });
 }
 

@@ -1,11 +1,8 @@
 //! Records in the `identity` file how far the log has reached.
 //!
-//! A log whose end was overwritten looks like a valid, shorter log. The member would vote with that log, and could win
-//! the election because of its epoch, although it has lost acknowledged transactions. The end of the log is therefore
+//! A log whose end was overwritten looks like a valid, shorter log. A standalone server would serve that log, and a
+//! member could win an election with it, although it has lost acknowledged transactions. The end of the log is therefore
 //! recorded in a separate file, and the next start compares the two.
-//!
-//! A standalone server records the end only when it starts and stops. In a file copy of a running one, the record could
-//! otherwise be newer than the log.
 //!
 //! Invariant: the recorded zxid is durable in the log of the recorded generation. It is lowered before a truncation.
 
@@ -26,34 +23,18 @@ where
         self.identity.replace(Some(identity));
     }
 
-    /// Records the durable end of a member's log, if that has changed and the disk has space.
-    ///
-    /// # Errors
-    /// The disk has failed. The process must exit.
-    pub async fn record_durable_end(&self) -> Result<(), RunError> {
-        let recording = self.recording.lock().await;
-        if self.is_standalone() {
-            return Ok(());
-        }
-        self.record_end(&recording).await
-    }
-
-    /// Like [`record_durable_end`](MemberStore::record_durable_end), for any server that stops.
-    ///
-    /// # Errors
-    /// The disk has failed.
-    pub async fn record_final_end(&self) -> Result<(), RunError> {
-        let recording = self.recording.lock().await;
-        self.record_end(&recording).await
-    }
-
     fn is_standalone(&self) -> bool {
         let file = self.identity.borrow();
         let identity = file.as_ref().and_then(|file| file.identity.as_ref());
         identity.is_some_and(|identity| identity.member.is_none())
     }
 
-    async fn record_end(&self, recording: &MutexGuard<'_>) -> Result<(), RunError> {
+    /// Records the durable end of the log, if that has changed and the disk has space.
+    ///
+    /// # Errors
+    /// The disk has failed. The process must exit.
+    pub async fn record_durable_end(&self) -> Result<(), RunError> {
+        let recording = self.recording.lock().await;
         // The recorded zxid must describe the log of the generation that the register names, so record nothing while
         // another log is active: a damaged member uses an empty log, and a member with a staged state uses that state's
         // log. A member records nothing before the register exists either, because the next start would conclude from
@@ -64,7 +45,7 @@ where
             return Ok(());
         }
         let durable_end = Zxid::from_u64(self.log.log().stable_seq());
-        match self.record_reached(durable_end, recording).await {
+        match self.record_reached(durable_end, &recording).await {
             // The older record is still true, and the next call tries again.
             Err(error) if error.is_out_of_space() => Ok(()),
             recorded => recorded,

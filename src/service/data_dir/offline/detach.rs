@@ -23,7 +23,8 @@ use crate::recovery::data_paths::DataPaths;
 use crate::recovery::dir_check::{self, DirCheck, DirMismatch, ShortLog};
 use crate::recovery::identity::IdentityFile;
 use crate::recovery::{
-    WriteMode, ends_before_snapshot, epochs, lock, open_unchanged, repair, stamp, strategy, with_repair_advice,
+    WriteMode, ends_before_snapshot, epochs, lock, open_unchanged, repair, short_copy, stamp, strategy,
+    with_repair_advice,
 };
 
 /// The state that a detached server starts with.
@@ -57,10 +58,13 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     check(&disk, config).await?;
     let _locks = lock(&DataPaths::new(config), config)?;
     let DirCheck {
-        paths, identity_file, ..
+        paths,
+        mut identity_file,
+        ..
     } = check(&disk, config).await?;
 
     let advice = DirAdvice { config, paths: &paths };
+    short_copy::accept(&disk, &paths, &mut identity_file).await?;
     let known = identity_file.identity.clone().unwrap_or_default();
     check_member_log(&disk, advice, &identity_file).await?;
 

@@ -40,9 +40,8 @@ pub(crate) struct Identity {
     /// accepted its loss.
     pub log: Option<LogId>,
     /// A zxid that was durable in `log`, or zero if none is recorded. A log that ends before this zxid has lost
-    /// transactions. A standalone server records the zxid when it starts and stops. A member also records it while it
-    /// runs, and lowers it before a truncation. While there is no log, this is the zxid of the snapshot that holds the
-    /// state.
+    /// transactions. A server records the zxid when it starts, while it runs and when it stops, and a member lowers it
+    /// before a truncation. While there is no log, this is the zxid of the snapshot that holds the state.
     pub reached: Zxid,
     /// Whether `log` is a member's, and has been repaired. It may then lack transactions that the member has
     /// acknowledged, and `reached` is zero.
@@ -77,8 +76,7 @@ impl Identity {
     }
 
     /// Returns the zxid that the log must reach, if a standalone server recorded it. Returns zero if a member recorded
-    /// it: a member updates the record while it runs, so in a file copy of a member the record can be newer than the
-    /// log although nothing is damaged.
+    /// it.
     pub(crate) fn reached_as_standalone(&self) -> Zxid {
         if self.member.is_none() {
             self.reached

@@ -141,9 +141,8 @@ pub async fn repair<H: Host>(config: &Config, confirm: impl FnOnce(&DataLoss) ->
 
 /// Loads the newest snapshot of a file copy whose log ends before that snapshot. The caller holds the locks.
 ///
-/// Returns `None` if there is no log or no snapshot, or if the log ends before the zxid that the original server
-/// recorded at its last start or stop. Every later copy contains those transactions, so a log without them is
-/// damaged, and not merely copied too early.
+/// Returns `None` if there is no log or no snapshot, or if the log ends before the zxid that the identity records.
+/// In a copy, `short_copy::accept` has cleared that record, so such a log is damaged.
 ///
 /// # Errors
 /// The snapshots cannot be read.

@@ -122,7 +122,7 @@ impl<H: Host> ExecutorState<H> {
         if let Some(Err(error)) = timeout(drain_timeout, role.log.mark()).await {
             return Err(RunError::Fatal(error.to_string()));
         }
-        timeout(drain_timeout, role.store.record_final_end())
+        timeout(drain_timeout, role.store.record_durable_end())
             .await
             .unwrap_or(Ok(()))
     }

@@ -131,6 +131,22 @@ impl Standalone {
             .expect("the server serves");
     }
 
+    /// Creates a znode, and waits until the server has recorded that its log reaches that write.
+    fn create_and_wait_for_record(&self, path: &str) {
+        const REACHED_AT: usize = 26;
+        let mut session = Session::open(self.server.address());
+        session.create(path, b"", PERSISTENT).expect("the server serves");
+        let zxid = session.exists(path, NO_WATCH).expect("it was created").czxid;
+        let identity = self.server.data_dir().join(BASE).join("identity");
+        until("the end of the log is recorded", || {
+            let Ok(Some(value)) = storage::register::peek(&storage::OsDisk::new(), &identity) else {
+                return false;
+            };
+            let reached = value[REACHED_AT..].first_chunk().expect("the identity is complete");
+            i64::from_le_bytes(*reached) >= zxid
+        });
+    }
+
     fn has_znode(&self, path: &str) -> bool {
         Session::open(self.server.address()).exists(path, NO_WATCH).is_ok()
     }
@@ -270,22 +286,49 @@ fn a_log_that_ends_before_the_snapshot_is_accepted_in_a_copy_only() {
     }
 }
 
+/// Copying takes time: the log is copied first, and the server records a later end of its log before the other files
+/// are copied.
 #[test]
 #[ignore = "takes long"]
-fn a_copy_whose_log_is_older_than_the_last_start_is_refused() {
+fn a_log_that_ends_before_its_recorded_end_is_accepted_in_a_copy_only() {
     let mut original = Standalone::start(LogDir::Separate);
-    let mut copy = original.copy();
-    original.create("/after");
-    original.server.kill();
+    let mut copies = [original.copy(), original.copy(), original.copy()];
+    let old_log = original.server.directory().join("old log");
+    copy_files(&original.log_dir, &old_log);
 
-    original.server.restart();
+    let [started, detached, with_snapshot] = &mut copies;
+    // A start writes the configuration that `detach` needs.
+    detached.server.restart();
+    detached.server.kill();
+
+    original.create_and_wait_for_record("/after");
+    for copy in [&started, &detached] {
+        copy_files(&original.server.data_dir(), &copy.server.data_dir());
+    }
     original.write_until_snapshot();
     original.server.kill();
-    copy_files(&original.server.data_dir(), &copy.server.data_dir());
-    fs::remove_dir_all(&original.log_dir).expect("the test owns the directory");
+    copy_files(&original.server.data_dir(), &with_snapshot.server.data_dir());
 
-    let message = copy.start_and_fail();
-    assert_contains(&message, "ends before the newest snapshot");
+    // The original has lost the end of its log, which is an error.
+    fs::remove_dir_all(&original.log_dir).expect("the test owns the directory");
+    fs::rename(&old_log, &original.log_dir).expect("the test owns the directory");
+    assert_contains(&original.start_and_fail(), "ends before the newest snapshot");
+
+    const WARNING: &str = "but the original had reached";
+    let output = ringkeeper(&["detach", MAX_BUFFER], Some(&detached.server.config_path())).expect_success("detach");
+    assert_contains(&output.stderr, WARNING);
+    detached.server.restart();
+    assert!(detached.has_znode("/before"));
+
+    for (copy, path) in [(started, "/before"), (with_snapshot, "/after")] {
+        for _ in 0..2 {
+            copy.server.restart();
+            copy.server.kill();
+        }
+        assert_eq!(copy.server.log().matches(WARNING).count(), 1, "{}", copy.server.log());
+        copy.server.restart();
+        assert!(copy.has_znode(path));
+    }
 }
 
 #[test]
