@@ -15,60 +15,59 @@
 //!
 //! Appending and syncing belong to `ServerLog` and continue between these operations. An operation that needs exclusive
 //! access locks the mutexes of `ServerLog`.
+//!
+//! The store only orders the steps that involve several of its parts. Each part owns its state: [`Generations`], the
+//! register (`epoch_file`), the recorded end of the log (`reached`), the held files (`own_files`) and [`FileWatch`].
 
 mod base_dirs;
-mod contents;
-mod damaged;
+mod epoch_file;
+mod generations;
 mod kept;
 mod members;
 mod needed;
-mod own_snapshots;
+mod own_files;
 mod own_writes;
 mod reached;
 mod reading;
-mod replacing;
 mod restoring;
-mod stage;
 mod tails;
 #[cfg(test)]
 mod tests;
 mod texts;
 mod truncate;
 
-use std::cell::{Cell, RefCell};
-use std::cmp::Reverse;
+use std::cell::RefCell;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use ids::Zxid;
-use output::cause::with_cause;
+use probe::Probe;
 use process::error::RunError;
-use runtime::mutex::{Mutex, MutexGuard};
-use storage::held::HeldFiles;
-use storage::{Disk, Log, Register, RegisterError, SyncError, remove_generation};
+use runtime::mutex::MutexGuard;
+use storage::{Disk, RegisterError, SyncError};
 use tree::tree::Tree;
+use zab::message::LinkId;
 use zab::outbox::Epochs;
+use zab::sync::LogLookup;
 
 use crate::recovery::data_paths::{DataPaths, EMPTY_GENERATION};
-use crate::recovery::epochs::{EpochRecord, open_register};
+use crate::recovery::epochs::EpochRecord;
 use crate::recovery::generation::{self, Generation, RecoveryStats, StoreOptions};
-use crate::recovery::identity::IdentityFile;
+use crate::recovery::identity::{IdentityFile, LogId};
 use crate::server_log::ServerLog;
-use base_dirs::BaseDirs;
-use contents::Contents;
+use epoch_file::EpochFile;
 use members::KnownLists;
-use reading::Readers;
-use restoring::Restoration;
-use stage::Staged;
-use texts::KeptTexts;
+use own_files::OwnFiles;
+use reached::LogEnd;
+use reading::Entries;
 
+pub use generations::Generations;
 pub(super) use members::peek_members;
 pub use own_writes::{Comparison, OwnWrites};
 pub use reading::BACKUP_LINK;
-pub use replacing::Replacement;
-pub use restoring::FileStatus;
+pub use restoring::{ChangeMarks, FileStatus, FileWatch, Replacement};
 pub use truncate::Truncation;
 
 /// How long lengthy operations sleep to let other tasks run.
@@ -77,51 +76,13 @@ const YIELD_PAUSE: Duration = Duration::from_micros(1);
 /// A member's durable state: its log, snapshots and epochs. Runs one operation at a time, except for reads.
 pub struct MemberStore<D: Disk> {
     disk: D,
-    /// The paths of the state in use: the current generation, or the empty one if that cannot be read.
-    paths: RefCell<DataPaths>,
     options: StoreOptions,
-    log: Rc<ServerLog<D>>,
-    /// The file that stores the epochs and the generation. `None` if it does not exist yet: the first save creates it.
-    register: RefCell<Option<Rc<Register<D>>>>,
-    /// The epochs and the generation that the register holds, or will hold after the first save.
-    record: Cell<EpochRecord>,
-    /// Whether the files of the register's generation are damaged.
-    is_damaged: Cell<bool>,
+    generations: Rc<Generations<D>>,
+    epochs: Rc<EpochFile<D>>,
+    log_end: Rc<LogEnd<D>>,
     lists: RefCell<KnownLists>,
-    /// The file in which the store records the durable end of the log (see `reached`). `None` before `keep_identity` is
-    /// called, and while the file is being written.
-    identity: RefCell<Option<IdentityFile<D>>>,
-    /// Held while `identity` is written, and during a truncation.
-    recording: Mutex,
-    /// A state received from another member, stored next to the current one.
-    staged: RefCell<Option<Staged<D>>>,
-    /// The current generation's log, which is kept here while new entries go to the staged state's log. Nothing is
-    /// written to it, and it becomes active again if the staged state is discarded.
-    parked: RefCell<Option<Rc<Log<D>>>>,
-    /// What the staged snapshot has of the current generation's writes, once the replica has compared them.
-    comparison: Cell<Option<Comparison>>,
-    /// The end of the log when a leader last asked to truncate committed transactions, until its state is adopted.
-    refused_truncation: Cell<Option<Zxid>>,
-    /// Generations that still have to be removed. Unless a removal fails, these are at most the previous generation and
-    /// [`EMPTY_GENERATION`].
-    stale: RefCell<Vec<u64>>,
-    /// Held while stale generations are removed.
-    removing: Mutex,
-    readers: Readers<D>,
-    /// The needed files other than segments, which the logs hold themselves.
-    held: HeldFiles,
-    contents: Contents,
-    texts: KeptTexts,
-    bases: BaseDirs,
-    restoration: Restoration,
-}
-
-/// A snapshot file of the current generation.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct SnapshotEntry {
-    /// The last zxid that the snapshot contains.
-    seq: u64,
-    len: u64,
+    own: Rc<OwnFiles<D>>,
+    files: FileWatch<D>,
 }
 
 /// A failure of the [`MemberStore`] after which the server cannot continue.
@@ -160,10 +121,7 @@ pub enum MemberStoreError {
     Reload(#[source] RunError),
 }
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
+impl<D: Disk> MemberStore<D> {
     /// Loads the state from disk. The caller must hold the directory locks.
     ///
     /// # Errors
@@ -176,6 +134,20 @@ where
         MemberStore::open_generation(disk, paths, options, None).await
     }
 
+    /// Like [`open`](MemberStore::open), but loads only the epochs. The state is empty, and must not be appended to.
+    ///
+    /// # Errors
+    /// If the epochs cannot be read, or an empty log cannot be created.
+    pub(crate) async fn open_damaged(
+        disk: D,
+        paths: DataPaths,
+        options: StoreOptions,
+    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
+        let opened = MemberStore::open_generation(disk, paths, options, Some(EMPTY_GENERATION)).await?;
+        Probe::MemberStartsDamaged.reach();
+        Ok(opened)
+    }
+
     /// Loads the epochs, and the state of the generation that the register names. If `generation_override` is set,
     /// that generation is loaded instead.
     async fn open_generation(
@@ -184,9 +156,9 @@ where
         options: StoreOptions,
         generation_override: Option<u64>,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        let SavedEpochs { register, record } = open_and_repair_register(&disk, &paths).await?;
+        let (register, record) = epoch_file::open_and_repair(&disk, &paths).await?;
         let paths = paths.with_generation(record.map_or(0, |record| record.generation));
-        let stale = remove_leftovers(&disk, &paths).await;
+        let stale = generations::remove_leftovers(&disk, &paths).await;
 
         let paths = paths.with_generation(generation_override.unwrap_or(paths.generation));
         let Generation {
@@ -198,52 +170,88 @@ where
         } = generation::read(&disk, &paths, &options).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
 
+        let own = Rc::new(OwnFiles::new(disk.clone(), snapshots));
+        let epochs = Rc::new(EpochFile::new(paths.register(), register, record.epochs));
+        let log_end = Rc::new(LogEnd::new(disk.clone(), paths.identity()));
+        let generations = Rc::new(Generations::new(
+            disk.clone(),
+            options.clone(),
+            Rc::clone(&own),
+            log,
+            paths,
+            record.generation,
+            stale,
+        ));
+        let files = FileWatch::new(
+            disk.clone(),
+            Rc::clone(&generations),
+            Rc::clone(&own),
+            Rc::clone(&epochs),
+            Rc::clone(&log_end),
+        );
         let store = MemberStore {
             disk,
-            paths: RefCell::new(paths),
             options,
-            log: Rc::new(ServerLog::new(log)),
-            register: RefCell::new(register.map(Rc::new)),
-            record: Cell::new(record),
-            is_damaged: Cell::new(false),
+            generations,
+            epochs,
+            log_end,
             lists: RefCell::new(KnownLists::new(committed_members)),
-            identity: RefCell::default(),
-            recording: Mutex::default(),
-            staged: RefCell::default(),
-            parked: RefCell::default(),
-            comparison: Cell::default(),
-            refused_truncation: Cell::default(),
-            stale: RefCell::new(stale),
-            removing: Mutex::default(),
-            readers: Readers::default(),
-            held: HeldFiles::default(),
-            contents: Contents::default(),
-            texts: KeptTexts::default(),
-            bases: BaseDirs::default(),
-            restoration: Restoration::new(snapshots),
+            own,
+            files,
         };
         Ok((store, tree, stats))
     }
 
     /// Returns the log. The underlying log is replaced when a state is staged, adopted or reloaded.
     pub fn log(&self) -> &Rc<ServerLog<D>> {
-        &self.log
+        self.generations.log()
     }
 
     /// Returns the epochs that this member has promised.
     pub fn epochs(&self) -> Epochs {
-        self.record.get().epochs
+        self.epochs.epochs()
     }
 
     /// Returns the paths of the current generation.
     pub fn paths(&self) -> DataPaths {
-        self.paths.borrow().clone()
+        self.generations.paths()
+    }
+
+    /// Returns whether the current generation is damaged.
+    pub fn is_damaged(&self) -> bool {
+        self.generations.is_damaged()
+    }
+
+    /// Returns the part that stages, reloads and removes states.
+    pub fn generations(&self) -> &Generations<D> {
+        &self.generations
+    }
+
+    /// Returns the part that restores the files that another program removes.
+    pub fn files(&self) -> &FileWatch<D> {
+        &self.files
+    }
+
+    /// Finds the last zxid in the log at or below `zxid`, and the first one above it. Also reports whether the log
+    /// after `zxid` is so long that a snapshot is cheaper to send.
+    pub async fn locate(&self, zxid: Zxid) -> LogLookup {
+        let snapshot_len = async || Some(self.generations.snapshots().await.ok()?.first()?.len);
+        self.generations.readers().locate(zxid, snapshot_len).await
+    }
+
+    /// Returns the entries after `after`, up to and including `upto`. The result is limited to `part_max_bytes`, but
+    /// has at least one entry if any is available.
+    ///
+    /// Returns `None` if the log no longer reaches back that far, cannot be read there, or was truncated or replaced
+    /// during the call.
+    pub async fn read(&self, link: LinkId, after: Zxid, upto: Zxid) -> Option<Entries> {
+        self.generations.readers().read(link, after, upto).await
     }
 
     /// Syncs the log, then saves the epochs.
     ///
     /// If `adopt` is set, the same write makes the staged state the current one, and the new snapshot directory is
-    /// returned. The caller should then call [`remove_stale`](MemberStore::remove_stale).
+    /// returned. The caller should then call [`remove_stale`](Generations::remove_stale).
     ///
     /// # Errors
     /// The epochs and the current generation on disk are unknown. The process must exit.
@@ -251,33 +259,22 @@ where
     /// # Panics
     /// If `adopt` is set and no state is staged.
     pub async fn save(&self, epochs: Epochs, adopt: bool) -> Result<Option<PathBuf>, MemberStoreError> {
-        self.log.sync().await?;
-        let old_generation = self.record.get().generation;
-        assert!(
-            !adopt || self.is_staged(),
-            "a state must be completely staged before it is adopted"
-        );
-
+        self.log().sync().await?;
         if adopt {
-            self.mark_if_needed().await?;
+            self.generations.mark_if_needed().await?;
         }
-        let generation = if adopt { old_generation + 1 } else { old_generation };
-        let record = EpochRecord { epochs, generation };
-        let write = async {
-            let register = self.open_or_create_register().await?;
-            register
-                .save(&record.encode())
-                .await
-                .map_err(MemberStoreError::Register)
-        };
-        self.contents.change(&self.paths().register(), write).await?;
-        self.record.set(record);
+        let generation = self.generations.registered() + u64::from(adopt);
+        let saved = self
+            .epochs
+            .save(&self.disk, &self.own, EpochRecord { epochs, generation })
+            .await;
+        saved.map_err(MemberStoreError::Register)?;
 
         if !adopt {
             return Ok(None);
         }
-        self.replace_generation(old_generation, generation).await;
-        Ok(Some(self.paths.borrow().snapshots()))
+        self.generations.adopt().await;
+        Ok(Some(self.paths().snapshots()))
     }
 
     /// Like [`save`](MemberStore::save), but never adopts a staged state.
@@ -289,170 +286,37 @@ where
         Ok(())
     }
 
-    /// Makes the staged generation the one in use, once the register names it, and marks the old one for removal.
-    async fn replace_generation(&self, old_generation: u64, new_generation: u64) {
-        self.staged.take();
-        self.parked.take();
-        self.guard().forget(&self.paths().snapshots());
-        let used_generation = std::mem::replace(&mut self.paths.borrow_mut().generation, new_generation);
-        tracing::info!(generation = new_generation, "adopted the leader's state");
-
-        let was_damaged = self.is_damaged.replace(false);
-        if was_damaged {
-            self.set_aside(old_generation).await;
-        }
-        self.stale.borrow_mut().push(old_generation);
-        if used_generation != old_generation {
-            // A member that started with damaged files has used the empty generation.
-            self.stale.borrow_mut().push(used_generation);
-        }
+    /// Makes this the store of a server, which records the end of its log in `identity`.
+    pub(crate) fn keep_identity(&self, identity: IdentityFile<D>) {
+        self.log_end.keep(identity);
     }
 
-    /// Returns the register of the epochs, and creates it on first use.
-    async fn open_or_create_register(&self) -> Result<Rc<Register<D>>, MemberStoreError> {
-        let open = self.register.borrow().clone();
-        if let Some(register) = open {
-            return Ok(register);
-        }
-
-        let path = self.paths.borrow().register();
-        let (register, _) = Register::open(&self.disk, &path)
-            .await
-            .map_err(MemberStoreError::Register)?;
-        let register = Rc::new(register);
-        self.register.replace(Some(Rc::clone(&register)));
-        Ok(register)
-    }
-
-    /// Discards any staged state and loads the current state from disk, as at startup.
+    /// Records the durable end of the log, if that has changed and the disk has space.
     ///
     /// # Errors
-    /// The state cannot be loaded, or a sync failed. The process must exit.
-    pub async fn reload(&self) -> Result<Tree, MemberStoreError> {
-        let sync_guard = self.log.syncing.lock().await;
-        self.log.sync_locked(&sync_guard).await?;
-        let _purging = self.log.purging.lock().await;
-        self.drop_staged(&sync_guard).await;
-        // Only one log at a time may create segments in a directory.
-        let _preparing = self.log.stop_preparing().await;
-        self.readers.clear();
+    /// The disk has failed. The process must exit.
+    pub async fn record_durable_end(&self) -> Result<(), RunError> {
+        let recording = self.log_end.lock().await;
+        // The recorded zxid must describe the log of the generation that the register names. A damaged member uses an
+        // empty log instead, and a member with a staged state uses that state's log.
+        if self.generations.awaits_adoption() || !self.log_end.may_record(self.epochs.exists()) {
+            return Ok(());
+        }
+        let durable_end = Zxid::from_u64(self.log().log().stable_seq());
+        match self.record_reached(durable_end, &recording).await {
+            // The older record is still true, and the next call tries again.
+            Err(error) if error.is_out_of_space() => Ok(()),
+            recorded => recorded,
+        }
+    }
+
+    /// Records that the current generation's log reaches `reached`.
+    async fn record_reached(&self, reached: Zxid, recording: &MutexGuard<'_>) -> Result<(), RunError> {
         let paths = self.paths();
-        let Generation { tree, log, .. } = generation::read(&self.disk, &paths, &self.options)
-            .await
-            .map_err(MemberStoreError::Reload)?;
-        self.switch(Rc::new(log), &sync_guard);
-        Ok(tree)
-    }
-
-    /// Removes generations that have been replaced. A failed removal is retried before another state is staged, and at
-    /// the next start.
-    pub async fn remove_stale(&self) {
-        let _removing = self.removing.lock().await;
-        let stale = self.stale.borrow().clone();
-        for generation in stale {
-            match remove(&self.disk, &self.paths().with_generation(generation)).await {
-                Ok(()) => self.stale.borrow_mut().retain(|&other| other != generation),
-                Err(error) => tracing::warn!(
-                    generation,
-                    "cannot remove a replaced generation: {}",
-                    with_cause(&error)
-                ),
-            }
-        }
-    }
-
-    /// Returns the snapshots of the current generation, newest first.
-    async fn snapshots(&self) -> io::Result<Vec<SnapshotEntry>> {
-        let dir = self.paths.borrow().snapshots();
-        let mut snapshots = Vec::new();
-        for entry in self.disk.list(&dir).await? {
-            if let Some(seq) = storage::snapshot::seq_of(&entry.name) {
-                snapshots.push(SnapshotEntry { seq, len: entry.len });
-            }
-        }
-        snapshots.sort_unstable_by_key(|&snapshot| Reverse(snapshot));
-        Ok(snapshots)
-    }
-
-    /// Directs new entries and reads to `log`, and returns the previous log.
-    fn switch(&self, log: Rc<Log<D>>, sync_guard: &MutexGuard<'_>) -> Rc<Log<D>> {
-        self.readers.clear();
-        self.log.switch(log, sync_guard)
-    }
-}
-
-/// The register and its value, as found at startup.
-struct SavedEpochs<D: Disk> {
-    /// `None` if this server has never been a member.
-    register: Option<Register<D>>,
-    /// `None` if there is no register, or if it has no value yet.
-    record: Option<EpochRecord>,
-}
-
-/// Opens the register of the epochs, if it exists, and rewrites a damaged slot.
-async fn open_and_repair_register<D: Disk>(disk: &D, paths: &DataPaths) -> Result<SavedEpochs<D>, RunError> {
-    let opened = open_register(disk, paths)
-        .await
-        .map_err(|error| RunError::Recovery(error.into()))?;
-    let Some((register, record)) = opened else {
-        return Ok(SavedEpochs {
-            register: None,
-            record: None,
-        });
-    };
-
-    register
-        .restore_redundancy()
-        .await
-        .map_err(|error| RunError::Recovery(error.into()))?;
-    Ok(SavedEpochs {
-        register: Some(register),
-        record,
-    })
-}
-
-/// Removes the generations that a crash may have left next to the current one, and returns those that remain.
-async fn remove_leftovers<D: Disk>(disk: &D, current: &DataPaths) -> Vec<u64> {
-    let mut leftovers = vec![current.generation + 1, EMPTY_GENERATION];
-    if let Some(previous) = current.generation.checked_sub(1) {
-        leftovers.insert(0, previous);
-    }
-
-    let mut remaining = Vec::new();
-    for generation in leftovers {
-        if let Err(error) = remove(disk, &current.with_generation(generation)).await {
-            tracing::warn!(
-                generation,
-                "cannot remove a leftover generation: {}",
-                with_cause(&error)
-            );
-            remaining.push(generation);
-        }
-    }
-    remaining
-}
-
-/// Removes a generation durably, or moves it aside if it is marked (`kept`). Succeeds if it does not exist.
-async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
-    kept::move_if_marked(disk, paths).await?;
-
-    // The snapshots and the log may share a directory.
-    let mut dirs = vec![paths.snapshots(), paths.log()];
-    dirs.dedup();
-    for dir in &dirs {
-        let listing = disk.list(dir).await;
-        if listing.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-            continue;
-        }
-
-        remove_generation(disk, dir).await?;
-        let parent = dir.parent().unwrap_or(Path::new("/"));
-        let fail = |source| storage::GenerationError {
-            action: "sync the directory",
-            path: parent.to_owned(),
-            source,
+        let current = LogId {
+            generation: paths.generation,
+            salt: self.options.log_at(&paths).salt,
         };
-        disk.sync_dir(parent).await.map_err(fail)?;
+        self.log_end.record(current, reached, &self.own, recording).await
     }
-    Ok(())
 }

@@ -103,7 +103,7 @@ where
 {
     /// Starts the log's background tasks, which are needed on whichever executor it runs.
     pub(crate) fn spawn(&self, pacer: Pacer) {
-        self.store.share_snapshots(Arc::clone(&self.shared.file_guard));
+        self.store.files().share_snapshots(Arc::clone(&self.shared.file_guard));
         self.publish_room();
         runtime::spawn(self.clone().sync(pacer)).detach();
         runtime::spawn(self.clone().mark_when_idle()).detach();
@@ -121,7 +121,7 @@ where
                 continue;
             }
 
-            self.store.wait_for_restoration().await;
+            self.store.files().wait_for_restoration().await;
             let synced = if overlap::prepare(&self, &pacer) {
                 overlap::write(&self, &mut pacer).await
             } else {
@@ -203,7 +203,7 @@ where
         let mut before = self.log.taken();
         for round in 1_u64.. {
             runtime::sleep(IDLE_BEFORE_MARK).await;
-            self.store.wait_for_restoration().await;
+            self.store.files().wait_for_restoration().await;
             let taken = self.log.taken();
             let is_idle = taken == before;
             before = taken;

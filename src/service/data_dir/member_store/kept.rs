@@ -11,69 +11,72 @@ use std::path::Path;
 
 use ids::Zxid;
 use output::cause::with_cause;
-use storage::{Disk, GenerationError, move_generation, remove_generation, trim_generation};
+use storage::{Disk, GenerationError, move_generation, prepare_generation, remove_generation, trim_generation};
 
-use super::own_writes::{Comparison, Inclusion};
-use super::{MemberStore, MemberStoreError};
+use super::MemberStoreError;
 use crate::recovery::data_paths::{DataPaths, KeptFor};
 
 /// A member that keeps this many states with lost writes accepts no further state from a leader.
 pub(super) const LOST_HISTORIES_MAX: usize = 8;
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
-    /// Returns how many states are kept because they have committed writes that a leader lacked.
-    ///
-    /// # Errors
-    /// If a directory cannot be listed.
-    pub async fn lost_histories(&self) -> io::Result<usize> {
-        let paths = self.paths();
-        let mut generations = kept_generations(&self.disk, &paths, KeptFor::LostWrites).await?;
-        // A generation that is marked has not been replaced if the member has crashed in between.
-        generations.retain(|generation| *generation != paths.generation);
-        Ok(generations.len())
-    }
+/// Returns how many states other than that in `paths` are kept because they have committed writes that a leader lacked.
+pub(super) async fn lost_histories<D: Disk>(disk: &D, paths: &DataPaths) -> io::Result<usize> {
+    let mut generations = kept_generations(disk, paths, KeptFor::LostWrites).await?;
+    // A generation that is marked has not been replaced if the member has crashed in between.
+    generations.retain(|generation| *generation != paths.generation);
+    Ok(generations.len())
+}
 
-    /// Marks the current generation, unless the staged state is known to have all of its writes.
-    pub(super) async fn mark_if_needed(&self) -> Result<(), MemberStoreError> {
-        let comparison = self.compare_with_staged().await;
-        let reason = match comparison {
-            Comparison {
-                has_committed: Inclusion::Missing,
-                ..
-            } => KeptFor::LostWrites,
-            // A member that was marked as damaged with a readable log had another tree than its quorum. That is damage
-            // only if both have the same history.
-            _ if self.is_damaged() && comparison.may_have_forked() => KeptFor::LostWrites,
-            Comparison {
-                has_last: Inclusion::Present,
-                ..
-            } => return Ok(()),
-            // The files of a damaged state are kept anyway.
-            _ if self.is_damaged() => return Ok(()),
-            _ => KeptFor::Doubt,
-        };
-
-        let dirs = self.paths().kept_files(reason);
-        for path in dirs.clone() {
-            match self.disk.create_dir(&path).await {
-                Ok(()) => {}
-                Err(source) if reason == KeptFor::LostWrites => return Err(MemberStoreError::Keep { path, source }),
-                Err(error) => {
-                    tracing::warn!("cannot keep the replaced files in {}: {error}", path.display());
-                    return Ok(());
-                }
+/// Marks a generation whose log ends at `last`.
+pub(super) async fn mark<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+    reason: KeptFor,
+    last: Zxid,
+) -> Result<(), MemberStoreError> {
+    let dirs = paths.kept_files(reason);
+    for path in dirs.clone() {
+        match disk.create_dir(&path).await {
+            Ok(()) => {}
+            Err(source) if reason == KeptFor::LostWrites => return Err(MemberStoreError::Keep { path, source }),
+            Err(error) => {
+                tracing::warn!("cannot keep the replaced files in {}: {error}", path.display());
+                return Ok(());
             }
         }
-        log_mark(reason, &dirs[0], comparison.last);
-        Ok(())
+    }
+    log_mark(reason, &dirs[0], last);
+    Ok(())
+}
+
+/// Moves the files of a replaced generation to the `damaged` directories, where the operator can examine them.
+/// Files that were set aside earlier are removed. If the move fails, the generation is removed like any replaced
+/// one.
+pub(super) async fn set_damaged_aside<D: Disk>(disk: &D, paths: &DataPaths) {
+    // Those files go to directories of their own, when the generation is removed.
+    if reason(disk, paths).await.is_some() {
+        return;
+    }
+
+    let [snapshots, log] = paths.set_aside();
+    let moved: Result<(), GenerationError> = async {
+        prepare_generation(disk, &snapshots).await?;
+        prepare_generation(disk, &log).await?;
+        move_generation(disk, &paths.snapshots(), &snapshots).await?;
+        move_generation(disk, &paths.log(), &log).await
+    }
+    .await;
+
+    match moved {
+        Ok(()) => {
+            tracing::info!(snapshots = %snapshots.display(), log = %log.display(), "set the damaged files aside");
+        }
+        Err(error) => tracing::warn!("cannot set the damaged files aside: {}", with_cause(&error)),
     }
 }
 
 /// Returns why a generation is marked, if it is.
-pub(super) async fn reason<D: Disk>(disk: &D, paths: &DataPaths) -> Option<KeptFor> {
+async fn reason<D: Disk>(disk: &D, paths: &DataPaths) -> Option<KeptFor> {
     for reason in KeptFor::ALL {
         let [snapshots, _] = paths.kept_files(reason);
         // Any other error must not lead to a removal.

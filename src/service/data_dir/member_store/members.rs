@@ -41,10 +41,7 @@ impl KnownLists {
     }
 }
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
+impl<D: Disk> MemberStore<D> {
     /// Returns the newest member list that the data shows to be committed. Call this before any list is saved.
     ///
     /// # Errors
@@ -84,10 +81,10 @@ where
         self.lists.borrow_mut().saved = None;
         // The save replaces the file.
         let paths = self.paths();
-        self.held.release(&paths.committed_members());
+        self.own.held().release(&paths.committed_members());
         let text = list.to_text();
         let write = mirrored::save(&self.disk, &paths.base, COMMITTED_MEMBERS, text.as_bytes());
-        self.contents.change(&paths.committed_members(), write).await?;
+        self.own.change(&paths.committed_members(), write).await?;
         self.lists.borrow_mut().saved = Some(Arc::clone(list));
         Ok(())
     }

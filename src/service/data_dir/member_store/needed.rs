@@ -8,17 +8,33 @@
 //! run concurrently, but they make a file unnecessary before they remove it. Its other changes do not overlap with a
 //! search (see `restoring`).
 
+use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use storage::disk::{ChangeMark, HeldFile, Metadata};
+use storage::disk::{HeldFile, Metadata};
 use storage::held::{Expected, Sample, compare, is_missing};
 use storage::log::{NeededSegment, Search};
 use storage::{Disk, Log, snapshot};
 
-use super::MemberStore;
+use super::base_dirs::BaseDirs;
+use super::epoch_file::EpochFile;
+use super::generations::Generations;
+use super::own_files::OwnFiles;
+use super::reached::LogEnd;
 use crate::recovery::data_paths::DataPaths;
+
+/// Searches the directories for lost and foreign files.
+pub(super) struct NeededFiles<D: Disk> {
+    disk: D,
+    generations: Rc<Generations<D>>,
+    own: Rc<OwnFiles<D>>,
+    epochs: Rc<EpochFile<D>>,
+    bases: BaseDirs,
+    /// Whether the server's own files are known, so that all others are foreign.
+    is_watching: Cell<bool>,
+}
 
 /// A file or directory that a restart needs.
 pub(super) struct NeededFile<D: Disk> {
@@ -65,14 +81,32 @@ impl<D: Disk> NeededFile<D> {
     }
 }
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
-    /// Sets the times of the needed files and directories to the present, so that a job that removes old files spares
-    /// them.
-    pub async fn touch_files(&self) {
-        let DataPaths { base, log_base, .. } = self.paths();
+impl<D: Disk> NeededFiles<D> {
+    /// Creates a search that reports no foreign files until it [begins watching](NeededFiles::begin_watching).
+    pub(super) fn new(
+        disk: D,
+        generations: Rc<Generations<D>>,
+        own: Rc<OwnFiles<D>>,
+        epochs: Rc<EpochFile<D>>,
+    ) -> NeededFiles<D> {
+        NeededFiles {
+            disk,
+            generations,
+            own,
+            epochs,
+            bases: BaseDirs::default(),
+            is_watching: Cell::new(false),
+        }
+    }
+
+    /// Returns the base directories and their locks.
+    pub(super) fn bases(&self) -> &BaseDirs {
+        &self.bases
+    }
+
+    /// Sets the times of the needed files, and of the directories around them, to the present.
+    pub(super) async fn touch(&self) {
+        let DataPaths { base, log_base, .. } = self.generations.paths();
         let mut paths: Vec<PathBuf> = self.needed_files().into_iter().map(|file| file.path).collect();
         for base in [base, log_base] {
             let names = self.disk.names_async(&base).await.unwrap_or_default();
@@ -90,29 +124,26 @@ where
         }
     }
 
-    /// Returns the marks of the files and directories that [`restore_files`](MemberStore::restore_files) examines, or
-    /// `None` if they are unknown.
-    pub async fn change_marks(&self) -> Option<Vec<Option<ChangeMark>>> {
+    /// Returns the paths that a search examines.
+    pub(super) fn paths(&self) -> Vec<PathBuf> {
         let mut paths: Vec<PathBuf> = self.needed_files().into_iter().map(|file| file.path).collect();
         for (path, _) in self.small_files() {
             if !paths.contains(&path) {
                 paths.push(path);
             }
         }
-        paths.extend(self.texts.paths());
-        self.disk.change_marks(paths).await.ok()
+        paths
     }
 
     /// Returns the needed files that are lost, in the order in which to restore them, and then the foreign ones.
     pub(super) async fn lost_files(&self) -> io::Result<Vec<NeededFile<D>>> {
         let mut lost = self.changed_files().await?;
-        let mut foreign = Vec::new();
-        if lost.is_empty() {
-            foreign = self.foreign_files(Search::Newest).await;
+        // Reading only the newest files is cheap, and enough to notice another program. Once there is a sign of one,
+        // all files are read, because it may have added older ones too.
+        if lost.is_empty() && self.foreign_files(Search::Newest).await.is_empty() {
+            return Ok(lost);
         }
-        if !lost.is_empty() || !foreign.is_empty() {
-            foreign = self.foreign_files(Search::All).await;
-        }
+        let mut foreign = self.foreign_files(Search::All).await;
 
         // Restoring a file also sets aside the one that has taken its name.
         foreign.retain(|path| !lost.iter().any(|file| file.path == *path && file.can_be_restored()));
@@ -120,71 +151,56 @@ where
         Ok(lost)
     }
 
-    /// Records the small files that exist as the server's own.
-    pub(super) async fn find_small_files(&self) {
+    /// Records the base directories, and the small files that exist as the server's own. Any others are then foreign.
+    pub(super) async fn begin_watching(&self) {
+        let paths = self.generations.paths();
+        self.bases.add(&self.disk, &paths.base).await;
+        self.bases.add(&self.disk, &paths.log_base).await;
         for (path, _) in self.small_files() {
             let found = self.disk.metadata_async(&path).await;
             if !found.is_err_and(|error| is_missing(&error)) {
-                self.contents.add(&path);
+                self.own.add(&path);
             }
         }
+        self.is_watching.set(true);
     }
 
     /// Holds the files that have become needed, and releases those that no longer are.
-    pub(super) async fn hold_needed_files(&self) -> io::Result<()> {
+    pub(super) async fn hold(&self, log_end: &LogEnd<D>) -> io::Result<()> {
         for (path, _) in self.small_files() {
-            if self.contents.is_unread(&path) {
-                let _recording = self.recording.lock().await;
-                self.read_small_file(&path).await?;
+            if self.own.is_unread(&path) {
+                let _recording = log_end.lock().await;
+                // A promise is never taken from the file, which may have been overwritten already.
+                let known_contents = || self.epochs.contents_of(&path);
+                self.own.read_small_file(&path, known_contents).await?;
             }
         }
         self.hold_state_files().await
     }
 
-    /// Like [`hold_needed_files`](MemberStore::hold_needed_files), but holds only snapshots and segments.
+    /// Like [`hold`](NeededFiles::hold), but holds only snapshots and segments.
     async fn hold_state_files(&self) -> io::Result<()> {
-        for (paths, log) in self.generations() {
+        for (paths, log) in self.generations.with_logs() {
             let dir = paths.snapshots();
-            self.hold_newest_snapshot(&dir, &log).await?;
-            log.hold_segments(self.held_snapshot(&dir).unwrap_or(0)).await?;
+            self.own.hold_newest_snapshot(&dir, &log).await?;
+            log.hold_segments(self.own.held_snapshot(&dir).unwrap_or(0)).await?;
         }
 
         let needed = self.needed_files();
-        self.held.retain(|path| needed.iter().any(|file| file.path == path));
+        self.own
+            .held()
+            .retain(|path| needed.iter().any(|file| file.path == path));
         let small_files = self.small_files();
         let is_small = |path: &Path| small_files.iter().any(|(small, _)| small == path);
-        self.contents
-            .retain(|path| is_small(path) || self.held.get(path).is_some());
-        Ok(())
-    }
-
-    /// Holds a small file that the server has just found or written, and remembers its contents.
-    pub(super) async fn read_small_file(&self, path: &Path) -> io::Result<()> {
-        if !self.contents.is_unread(path) {
-            return Ok(());
-        }
-        self.held.hold_if_new(&self.disk, path).await?;
-        let Some(held) = self.held.get(path) else { return Ok(()) };
-        // A promise is never taken from the file, which may have been overwritten already.
-        let register = self
-            .register
-            .borrow()
-            .clone()
-            .filter(|_| path == self.paths().register());
-        let sample = match register.and_then(|register| register.contents()) {
-            Some(bytes) => Sample::new(0, &bytes),
-            None => Sample::of_whole(&self.disk, &held).await?,
-        };
-        if self.contents.is_unread(path) {
-            self.contents.set(path, sample);
-        }
+        self.own
+            .retain(|path| is_small(path) || self.own.held().get(path).is_some());
         Ok(())
     }
 
     /// Returns the needed files that are missing, replaced or overwritten.
     async fn changed_files(&self) -> io::Result<Vec<NeededFile<D>>> {
-        for (paths, log) in self.generations() {
-            let snapshot_seq = self.held_snapshot(&paths.snapshots()).unwrap_or(0);
+        for (paths, log) in self.generations.with_logs() {
+            let snapshot_seq = self.own.held_snapshot(&paths.snapshots()).unwrap_or(0);
             log.compare_segments(snapshot_seq.max(log.oldest())).await?;
         }
         let mut needed = self.needed_files();
@@ -216,7 +232,7 @@ where
         let mut compared = Vec::new();
         let mut expected = Vec::new();
         for file in files {
-            if let (Some(held), Some(sample)) = (file.held.clone(), self.contents.get(&file.path)) {
+            if let (Some(held), Some(sample)) = (file.held.clone(), self.own.sample(&file.path)) {
                 let samples = vec![Sample::clone(&sample)];
                 expected.push(Expected { file: held, samples });
                 compared.push((file, sample));
@@ -226,10 +242,7 @@ where
         let are_intact = compare(&self.disk, &expected).await?;
         for ((file, sample), is_intact) in compared.into_iter().zip(are_intact) {
             // The store itself may have written the file meanwhile.
-            let is_still_expected = self
-                .contents
-                .get(&file.path)
-                .is_some_and(|now| Rc::ptr_eq(&now, &sample));
+            let is_still_expected = self.own.sample(&file.path).is_some_and(|now| Rc::ptr_eq(&now, &sample));
             file.is_overwritten = is_still_expected && !is_intact;
         }
         Ok(())
@@ -238,7 +251,7 @@ where
     /// Returns the foreign files. Those in a directory that cannot be listed are left to a later search.
     async fn foreign_files(&self, search: Search) -> Vec<PathBuf> {
         let mut foreign = Vec::new();
-        if !self.restoration.is_watching() {
+        if !self.is_watching.get() {
             return foreign;
         }
 
@@ -249,12 +262,12 @@ where
             .await
             .unwrap_or_default();
         for (path, found) in small_paths.into_iter().zip(all_found) {
-            if found.is_ok() && !self.contents.is_own(&path) {
+            if found.is_ok() && !self.own.is_own(&path) {
                 foreign.push(path);
             }
         }
-        for (paths, log) in self.generations() {
-            let snapshots = self.foreign_snapshots(&paths.snapshots(), &log, search).await;
+        for (paths, log) in self.generations.with_logs() {
+            let snapshots = self.own.foreign_snapshots(&paths.snapshots(), &log, search).await;
             foreign.extend(snapshots.unwrap_or_default());
             foreign.extend(log.foreign_segments(search).await.unwrap_or_default());
         }
@@ -277,7 +290,7 @@ where
     /// Returns the needed files. The identity precedes all data, so that a server that dies while it restores them
     /// knows at its next start that some are missing.
     fn needed_files(&self) -> Vec<NeededFile<D>> {
-        let generations = self.generations();
+        let generations = self.generations.with_logs();
         let mut needed = Vec::new();
         for path in self.bases.lock_paths() {
             needed.push(self.needed_file(path, Kind::Lock));
@@ -288,7 +301,7 @@ where
         }
         for (path, kind) in self.small_files() {
             // Not every server has all of them.
-            if self.held.get(&path).is_some() {
+            if self.own.held().get(&path).is_some() {
                 needed.push(self.needed_file(path, kind));
             }
         }
@@ -300,7 +313,7 @@ where
 
     /// Adds the snapshot in `dir` and the segments of `log` that recovery would read.
     fn add_state_files(&self, dir: &Path, log: &Rc<Log<D>>, needed: &mut Vec<NeededFile<D>>) {
-        let held_seq = self.held_snapshot(dir);
+        let held_seq = self.own.held_snapshot(dir);
         // If the log has been purged beyond the held snapshot, a newer one is needed.
         let seq = held_seq.unwrap_or(0).max(log.oldest());
         if held_seq.is_some() || seq > 0 {
@@ -322,7 +335,7 @@ where
 
     fn needed_file(&self, path: PathBuf, kind: Kind<D>) -> NeededFile<D> {
         NeededFile {
-            held: self.held.get(&path),
+            held: self.own.held().get(&path),
             is_overwritten: false,
             path,
             kind,
@@ -330,20 +343,12 @@ where
     }
 
     fn small_files(&self) -> [(PathBuf, Kind<D>); 4] {
-        let paths = self.paths();
+        let paths = self.generations.paths();
         [
             (paths.identity(), Kind::Identity),
             (paths.register(), Kind::Epochs),
             (paths.committed_members(), Kind::Record),
             (paths.owner(), Kind::Record),
         ]
-    }
-
-    /// Returns the current generation, and then the staged one if it has a log.
-    pub(super) fn generations(&self) -> Vec<(DataPaths, Rc<Log<D>>)> {
-        match self.parked.borrow().clone() {
-            Some(parked) => vec![(self.paths(), parked), (self.next_paths(), self.log.log())],
-            None => vec![(self.paths(), self.log.log())],
-        }
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! 1. The store reads how far its log reaches, how far that was committed, and some of the last committed changes.
 //! 2. The replica compares them with the tree of the leader's snapshot.
-//! 3. At the adoption, the store adds what the log after that snapshot shows.
+//! 3. At the adoption, the store adds what the log after that snapshot shows, and judges that evidence.
 //!
 //! A Ringkeeper leader's tree records where each epoch has ended, and with which transaction it began. Equal zxids prove
 //! nothing if those transactions differ. In a tree without these records, only the changes can show a loss.
@@ -21,8 +21,8 @@ use tree::epoch_start::{EpochStart, have_forked};
 use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 
-use super::MemberStore;
 use super::reading::SLICE_BYTES;
+use crate::recovery::data_paths::KeptFor;
 
 /// How many of the last committed transactions are searched for changes, and in how many epochs at most.
 const SEARCHED_TXNS: u32 = 10_000;
@@ -48,22 +48,33 @@ pub struct OwnWrites {
 
 /// Whether a leader's history has a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Inclusion {
+enum Inclusion {
     Present,
     Missing,
     #[default]
     Unknown,
 }
 
-/// What a leader's state has of a member's [`OwnWrites`].
+/// One of a member's transactions, and whether the leader has it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Finding {
+    zxid: Zxid,
+    inclusion: Inclusion,
+}
+
+/// What a leader's snapshot has of a member's [`OwnWrites`].
 #[derive(Debug, Default)]
 pub struct Comparison {
     /// The zxid of the leader's snapshot.
     snapshot: Zxid,
-    pub(super) last: Zxid,
-    pub(super) has_last: Inclusion,
-    committed: Zxid,
-    pub(super) has_committed: Inclusion,
+    evidence: Evidence,
+}
+
+/// What a leader's history has of a member's [`OwnWrites`].
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    last: Finding,
+    committed: Finding,
     /// The first transactions of the member's epochs.
     own_starts: Vec<EpochStart>,
     /// The first transactions of the leader's epochs.
@@ -71,11 +82,58 @@ pub struct Comparison {
 }
 
 impl Comparison {
+    /// Adds the evidence of the leader's `log`, which has the transactions after the snapshot.
+    pub(super) async fn with_log<D: Disk>(self, log: &Log<D>) -> Evidence {
+        let Comparison { snapshot, mut evidence } = self;
+        for finding in [&mut evidence.last, &mut evidence.committed] {
+            if finding.zxid > snapshot && finding.inclusion != Inclusion::Missing {
+                finding.inclusion = inclusion_in_log(log, finding.zxid).await;
+            }
+        }
+        for own in &evidence.own_starts {
+            if own.zxid > snapshot {
+                evidence.leader_starts.extend(start_in_log(log, own.zxid).await);
+            }
+        }
+        evidence
+    }
+}
+
+impl Evidence {
+    /// Returns the member's last transaction.
+    pub(super) fn last(&self) -> Zxid {
+        self.last.zxid
+    }
+
+    /// Returns why the member's files must be kept, if they must. `refused_truncation` is the end of its log when a
+    /// leader last asked to truncate committed transactions.
+    pub(super) fn reason_to_keep(&self, refused_truncation: Option<Zxid>, is_damaged: bool) -> Option<KeptFor> {
+        // That leader has named the end of the common history. This is proof, unless its state shows otherwise:
+        // ZooKeeper also truncates what it has committed and not applied yet.
+        let was_refused = refused_truncation == Some(self.last.zxid);
+        let lacks_committed = match self.committed.inclusion {
+            Inclusion::Present => false,
+            Inclusion::Missing => true,
+            Inclusion::Unknown => was_refused,
+        };
+        // Only a member that has forgotten its promises causes a fork, so the commit point does not matter.
+        let has_forked = have_forked(&self.own_starts, &self.leader_starts);
+        // A member that was marked as damaged with a readable log had another tree than its quorum. That is damage only
+        // if both have the same history.
+        if lacks_committed || has_forked || (is_damaged && self.may_have_forked()) {
+            return Some(KeptFor::LostWrites);
+        }
+
+        // The files of a damaged state are kept anyway.
+        let has_all_writes = self.last.inclusion == Inclusion::Present && !was_refused;
+        (!has_all_writes && !is_damaged).then_some(KeptFor::Doubt)
+    }
+
     /// Returns whether the member has committed transactions that may differ from the leader's with the same zxids.
-    pub(super) fn may_have_forked(&self) -> bool {
+    fn may_have_forked(&self) -> bool {
+        let committed = self.committed.zxid;
         let mut shared = self.own_starts.iter().filter(|own| self.leader_starts.contains(own));
-        let shares_epoch = shared.any(|start| start.zxid.epoch() == self.committed.epoch());
-        self.committed != Zxid::ZERO && !shares_epoch
+        committed != Zxid::ZERO && !shared.any(|start| start.zxid.epoch() == committed.epoch())
     }
 }
 
@@ -99,20 +157,30 @@ impl OwnWrites {
     /// Compares these writes with the tree of a leader's snapshot. `own_starts` are the first transactions of their
     /// epochs.
     pub fn compare(&self, own_starts: Vec<EpochStart>, tree: &Tree) -> Comparison {
-        let has_committed = if self.changes.iter().any(|change| change.is_missing_in(tree)) {
-            Inclusion::Missing
-        } else {
-            inclusion_in(tree, self.committed)
-        };
-        Comparison {
-            snapshot: tree.last_zxid(),
-            last: self.last,
-            has_last: inclusion_in(tree, self.last),
-            committed: self.committed,
-            has_committed,
+        let mut committed = find_in_tree(tree, self.committed);
+        if self.changes.iter().any(|change| change.is_missing_in(tree)) {
+            committed.inclusion = Inclusion::Missing;
+        }
+        let evidence = Evidence {
+            last: find_in_tree(tree, self.last),
+            committed,
             own_starts,
             leader_starts: tree.epoch_starts().collect(),
+        };
+        let snapshot = tree.last_zxid();
+        Comparison { snapshot, evidence }
+    }
+
+    /// Reads the end of the history in `log`.
+    pub(super) async fn of<D: Disk>(log: &Log<D>) -> OwnWrites {
+        let mut writes = OwnWrites {
+            last: Zxid::from_u64(log.durable_seq()),
+            ..OwnWrites::default()
+        };
+        if let Err(error) = writes.read(log).await {
+            tracing::warn!("cannot compare the log with the leader's state: {}", with_cause(&error));
         }
+        writes
     }
 
     /// Reads the commit point and the last changes. After an error, what was read until then stays valid.
@@ -189,68 +257,6 @@ impl Change {
     }
 }
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
-    /// Returns the writes that the staged state would replace.
-    ///
-    /// # Panics
-    /// If no state is staged.
-    pub async fn own_writes(&self) -> OwnWrites {
-        let log = self.parked.borrow().clone().expect("a state is staged");
-        let mut writes = OwnWrites {
-            last: Zxid::from_u64(log.durable_seq()),
-            ..OwnWrites::default()
-        };
-        if let Err(error) = writes.read(&log).await {
-            tracing::warn!("cannot compare the log with the leader's state: {}", with_cause(&error));
-        }
-        writes
-    }
-
-    /// Records how the snapshot of the staged state compares with the [`own_writes`](MemberStore::own_writes).
-    pub fn set_comparison(&self, comparison: Comparison) {
-        self.comparison.set(Some(comparison));
-    }
-
-    /// Completes the comparison with the log of the staged state, which must be durable.
-    pub(super) async fn compare_with_staged(&self) -> Comparison {
-        let was_refused = self.refused_truncation.take();
-        let Some(mut comparison) = self.comparison.take() else {
-            return Comparison::default();
-        };
-        let log = self.log.log();
-        if comparison.last > comparison.snapshot {
-            comparison.has_last = inclusion_in_log(&log, comparison.last).await;
-        }
-        if comparison.committed > comparison.snapshot && comparison.has_committed != Inclusion::Missing {
-            comparison.has_committed = inclusion_in_log(&log, comparison.committed).await;
-        }
-
-        for own in &comparison.own_starts {
-            if own.zxid > comparison.snapshot {
-                comparison.leader_starts.extend(start_in_log(&log, own.zxid).await);
-            }
-        }
-        // Only a member that has forgotten its promises causes a fork, so the commit point does not matter.
-        if have_forked(&comparison.own_starts, &comparison.leader_starts) {
-            comparison.has_last = Inclusion::Missing;
-            comparison.has_committed = Inclusion::Missing;
-        }
-
-        // A leader has named the end of the common history. That is proof, unless its state shows otherwise: ZooKeeper
-        // also truncates what it has committed and not applied yet.
-        if was_refused == Some(comparison.last) {
-            comparison.has_last = Inclusion::Unknown;
-            if comparison.has_committed == Inclusion::Unknown {
-                comparison.has_committed = Inclusion::Missing;
-            }
-        }
-        comparison
-    }
-}
-
 /// Returns the last transaction in `log` that is known to be committed, or zero.
 pub(super) async fn last_committed<D: Disk>(log: &Log<D>) -> Result<Zxid, ReadError> {
     let zxid = Zxid::from_u64(log.committed_seq().await?);
@@ -274,16 +280,17 @@ async fn search_start<D: Disk>(log: &Log<D>, last: Zxid) -> Result<u64, ReadErro
     Ok(start.to_u64().max(log.oldest()))
 }
 
-fn inclusion_in(tree: &Tree, zxid: Zxid) -> Inclusion {
+fn find_in_tree(tree: &Tree, zxid: Zxid) -> Finding {
     // The transactions after the snapshot may continue its epoch, so no later epoch is passed.
     let no_later_epoch = Epoch::default();
-    if zxid == Zxid::ZERO || tree.has_applied(zxid) {
+    let inclusion = if zxid == Zxid::ZERO || tree.has_applied(zxid) {
         Inclusion::Present
     } else if tree.has_lost(zxid, no_later_epoch) {
         Inclusion::Missing
     } else {
         Inclusion::Unknown
-    }
+    };
+    Finding { zxid, inclusion }
 }
 
 async fn inclusion_in_log<D: Disk>(log: &Log<D>, zxid: Zxid) -> Inclusion {

@@ -6,85 +6,113 @@
 //!
 //! Invariant: the recorded zxid is durable in the log of the recorded generation. It is lowered before a truncation.
 
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::path::PathBuf;
+
 use ids::Zxid;
 use process::error::RunError;
-use runtime::mutex::MutexGuard;
+use runtime::mutex::{Mutex, MutexGuard};
 use storage::Disk;
 
-use super::MemberStore;
+use super::own_files::OwnFiles;
 use crate::recovery::identity::{Identity, IdentityFile, LogId};
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
-    /// Lets this store update `identity`. Without this call, nothing is recorded.
-    pub(crate) fn keep_identity(&self, identity: IdentityFile<D>) {
-        self.identity.replace(Some(identity));
-    }
+/// The record of how far the log has reached.
+pub(super) struct LogEnd<D: Disk> {
+    disk: D,
+    path: PathBuf,
+    writer: Cell<Writer>,
+    /// `None` for [`Writer::Command`], and while the holder of `recording` writes the file.
+    identity: RefCell<Option<IdentityFile<D>>>,
+    recording: Mutex,
+}
 
-    fn is_standalone(&self) -> bool {
-        let file = self.identity.borrow();
-        let identity = file.as_ref().and_then(|file| file.identity.as_ref());
-        identity.is_some_and(|identity| identity.member.is_none())
-    }
+/// What uses the store.
+#[derive(Clone, Copy)]
+enum Writer {
+    /// A command that works on the data of a stopped server. It records nothing.
+    Command,
+    Standalone,
+    Member,
+}
 
-    /// Records the durable end of the log, if that has changed and the disk has space.
-    ///
-    /// # Errors
-    /// The disk has failed. The process must exit.
-    pub async fn record_durable_end(&self) -> Result<(), RunError> {
-        let recording = self.recording.lock().await;
-        // The recorded zxid must describe the log of the generation that the register names, so record nothing while
-        // another log is active: a damaged member uses an empty log, and a member with a staged state uses that state's
-        // log. A member records nothing before the register exists either, because the next start would conclude from
-        // the recorded zxid that the register was lost.
-        let uses_other_log = self.is_damaged() || self.staged.borrow().is_some();
-        let lacks_register = !self.is_standalone() && self.register.borrow().is_none();
-        if uses_other_log || lacks_register {
-            return Ok(());
-        }
-        let durable_end = Zxid::from_u64(self.log.log().stable_seq());
-        match self.record_reached(durable_end, &recording).await {
-            // The older record is still true, and the next call tries again.
-            Err(error) if error.is_out_of_space() => Ok(()),
-            recorded => recorded,
+impl<D: Disk> LogEnd<D> {
+    /// Creates the record in the file at `path`. Nothing is recorded before [`keep`](LogEnd::keep).
+    pub(super) fn new(disk: D, path: PathBuf) -> LogEnd<D> {
+        LogEnd {
+            disk,
+            path,
+            writer: Cell::new(Writer::Command),
+            identity: RefCell::default(),
+            recording: Mutex::default(),
         }
     }
 
-    /// Records that the current generation's log reaches `reached`.
-    pub(super) async fn record_reached(&self, reached: Zxid, _recording: &MutexGuard<'_>) -> Result<(), RunError> {
+    /// Begins to record in `file`, for the server that it names.
+    pub(super) fn keep(&self, file: IdentityFile<D>) {
+        self.writer.set(match file.identity {
+            Some(Identity { member: None, .. }) => Writer::Standalone,
+            _ => Writer::Member,
+        });
+        self.identity.replace(Some(file));
+    }
+
+    /// Keeps other tasks from writing the file.
+    pub(super) async fn lock(&self) -> MutexGuard<'_> {
+        self.recording.lock().await
+    }
+
+    /// Returns whether the end may be recorded. A member records nothing before it has epochs, because the next start
+    /// would conclude from the recorded zxid that they were lost.
+    pub(super) fn may_record(&self, has_epochs: bool) -> bool {
+        match self.writer.get() {
+            Writer::Command => false,
+            Writer::Standalone => true,
+            Writer::Member => has_epochs,
+        }
+    }
+
+    /// Records that the log of the generation of `current` reaches `reached`. `current` is the id that this process
+    /// gives that log if it creates it.
+    pub(super) async fn record(
+        &self,
+        current: LogId,
+        reached: Zxid,
+        own: &OwnFiles<D>,
+        _recording: &MutexGuard<'_>,
+    ) -> Result<(), RunError> {
         let Some(mut file) = self.identity.take() else {
             return Ok(());
         };
         let known = file.identity.clone().unwrap_or_default();
-        let paths = self.paths();
-        // If the identity names another generation, this process has created the current log, with its own salt.
-        let created = LogId {
-            generation: paths.generation,
-            salt: self.options.log_at(&paths).salt,
-        };
-        let log = known
-            .log
-            .filter(|log| log.generation == paths.generation)
-            .unwrap_or(created);
-
+        // If the identity names another generation, this process has created the current log.
+        let recorded_log = known.log.filter(|log| log.generation == current.generation);
         let identity = Identity {
-            log: Some(log),
+            log: recorded_log.or(Some(current)),
             reached,
             is_repaired: false,
             ..known
         };
         let is_unchanged = file.identity.as_ref() == Some(&identity);
-        let path = paths.identity();
         let saved = if is_unchanged {
             file.save(&self.disk, identity).await
         } else {
-            self.contents.change(&path, file.save(&self.disk, identity)).await
+            own.change(&self.path, file.save(&self.disk, identity)).await
         };
         self.identity.replace(Some(file));
         // After a failure, the next search reads the file.
-        let _ = self.read_small_file(&path).await;
+        let _ = own.read_small_file(&self.path, || None).await;
         saved
+    }
+
+    /// Continues with the copy that has replaced the file. The caller holds the lock.
+    pub(super) async fn reopen(&self) -> io::Result<()> {
+        let Some(mut file) = self.identity.take() else {
+            return Ok(());
+        };
+        let reopened = file.reopen(&self.disk).await;
+        self.identity.replace(Some(file));
+        reopened
     }
 }

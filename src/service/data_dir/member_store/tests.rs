@@ -9,7 +9,7 @@ mod read;
 mod truncation;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use codec::snapshot::Encoder;
 use futures_lite::future::block_on;
@@ -214,14 +214,16 @@ fn stage(store: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
 fn stage_instead_of(store: &MemberStore<MemDisk>, own_starts: Vec<EpochStart>, tree: &mut Tree) -> bool {
     let (body, metadata) = snapshot_of(tree);
     block_on(async {
-        store.begin_state(tree.last_zxid()).await.unwrap();
+        store.generations().begin_state(tree.last_zxid()).await.unwrap();
         // Small pieces of an odd length end in the middle of items.
         for piece in body.chunks(7) {
-            store.add_state(piece).await;
+            store.generations().add_state(piece).await;
         }
-        let is_staged = store.end_state(&metadata).await.unwrap();
+        let is_staged = store.generations().end_state(&metadata).await.unwrap();
         if is_staged {
-            store.set_comparison(store.own_writes().await.compare(own_starts, tree));
+            store
+                .generations()
+                .set_comparison(store.generations().own_writes().await.compare(own_starts, tree));
         }
         is_staged
     })
@@ -297,7 +299,7 @@ fn a_record_of_another_format_is_refused() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     block_on(async {
-        let register = store.open_or_create_register().await.unwrap();
+        let register = store.epochs.open_or_create(&store.disk).await.unwrap();
         let record_of_format_9 = [9; 17];
         register.save(&record_of_format_9).await.unwrap();
     });
@@ -318,7 +320,7 @@ fn an_adopted_state_replaces_the_old_one() {
         let snapshot_dir = adopt_staged(&store, epochs(2, 2)).unwrap();
         assert_eq!(snapshot_dir, Some("/data/history-1".into()));
 
-        block_on(store.remove_stale());
+        block_on(store.generations().remove_stale());
         append_synced(&store, [zxid(2, 11)]);
         let (restarted, tree) = open_at(&disk.crash(), disks);
         assert_sessions(&tree, (8..=11).map(|counter| zxid(2, counter)));
@@ -357,7 +359,7 @@ fn a_reload_discards_the_staged_state() {
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
 
     append(&store, [zxid(2, 2)]);
-    let tree = block_on(store.reload()).unwrap();
+    let tree = block_on(store.generations().reload()).unwrap();
     assert_sessions(&tree, in_epoch_1(1..=3));
 
     append_synced(&store, in_epoch_1(4..=4));

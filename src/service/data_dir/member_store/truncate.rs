@@ -22,8 +22,9 @@ use storage::snapshot::remove_durably;
 use storage::{Disk, DiskMap, LoadError, Log, PurgeError, ReadError, SnapshotError, SnapshotReader, TruncateError};
 use tree::tree::Tree;
 
+use super::generations::SnapshotEntry;
 use super::own_writes::last_committed;
-use super::{MemberStore, MemberStoreError, SnapshotEntry, YIELD_PAUSE, tails};
+use super::{MemberStore, MemberStoreError, YIELD_PAUSE, tails};
 use crate::recovery::load;
 use crate::recovery::replay::{CatchUpError, catch_up};
 
@@ -77,10 +78,7 @@ pub(super) enum CannotTruncate {
     Identity(RunError),
 }
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
+impl<D: Disk> MemberStore<D> {
     /// Truncates the log after `last` and removes every later snapshot. If `reload` is set, also loads the tree at
     /// `last`.
     ///
@@ -90,9 +88,9 @@ where
     /// # Errors
     /// It is unknown how much of the log is durable, or which end the identity records. The process must exit.
     pub async fn truncate(&self, last: Zxid, reload: bool) -> Result<Option<Truncation>, MemberStoreError> {
-        let sync_guard = self.log.syncing.lock().await;
-        self.log.sync_locked(&sync_guard).await?;
-        let _purging = self.log.purging.lock().await;
+        let sync_guard = self.log().syncing.lock().await;
+        self.log().sync_locked(&sync_guard).await?;
+        let _purging = self.log().purging.lock().await;
         match self.try_truncate(last, reload).await {
             Ok(tree) => Ok(Some(Truncation {
                 kept: last,
@@ -108,28 +106,33 @@ where
     }
 
     async fn try_truncate(&self, last: Zxid, reload: bool) -> Result<Option<Tree>, CannotTruncate> {
-        if self.staged.borrow().is_some() {
+        if self.generations.is_staging() {
             return Err(CannotTruncate::Staged);
         }
-        let log = self.log.log();
+        let log = self.log().log();
         let committed = last_committed(&log).await?;
         if committed > last {
-            self.refused_truncation.set(Some(Zxid::from_u64(log.durable_seq())));
+            self.generations
+                .on_refused_truncation(Zxid::from_u64(log.durable_seq()));
             return Err(CannotTruncate::Committed { committed });
         }
         let floor = log.locate_async(last.to_u64()).await?.at_or_below;
         if floor != last.to_u64() {
             return Err(CannotTruncate::NoSuchRecord { floor });
         }
-        let snapshots = self.snapshots().await.map_err(|source| CannotTruncate::List {
-            path: self.paths.borrow().snapshots(),
-            source,
-        })?;
+        let snapshots = self
+            .generations
+            .snapshots()
+            .await
+            .map_err(|source| CannotTruncate::List {
+                path: self.paths().snapshots(),
+                source,
+            })?;
         let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
 
         // Lower the recorded end of the log first. If the log were truncated first, a crash in between would leave a
         // log that ends before the recorded zxid, which the next start treats as damage.
-        let recording = self.recording.lock().await;
+        let recording = self.log_end.lock().await;
         self.record_reached(last, &recording)
             .await
             .map_err(CannotTruncate::Identity)?;
@@ -138,14 +141,14 @@ where
             .map_err(|error| CannotTruncate::Log(TruncateError::Sync(error)))?;
         // Cancel pending purges of the log. A purge assumes that a snapshot covers the purged segments, and that
         // snapshot may be one of those that are removed below.
-        self.log.cancel_purges();
-        self.readers.clear();
+        self.log().cancel_purges();
+        self.generations.readers().clear();
         self.remove_above(last, &snapshots).await?;
 
-        let _preparing = self.log.finish_preparing().await;
+        let _preparing = self.log().finish_preparing().await;
         let truncated = log.truncate_after(last.to_u64()).await;
         // A read during the waits above may have cached entries that are now removed.
-        self.readers.clear();
+        self.generations.readers().clear();
         let truncated = truncated.map_err(CannotTruncate::Log)?;
         assert_eq!(
             truncated.last_seq,
@@ -213,7 +216,7 @@ where
 
     /// Verifies a snapshot, and returns its tree if `reload` is set.
     async fn check_snapshot(&self, seq: u64, reload: bool) -> Result<Option<Tree>, SnapshotError> {
-        let path = self.paths.borrow().snapshots().join(storage::snapshot::name(seq));
+        let path = self.paths().snapshots().join(storage::snapshot::name(seq));
         let failed = |action, source| SnapshotError::Io {
             action,
             path: path.clone(),
@@ -256,13 +259,13 @@ where
 
     /// Durably removes the snapshots that contain transactions after `last`.
     async fn remove_above(&self, last: Zxid, snapshots: &[SnapshotEntry]) -> Result<(), CannotTruncate> {
-        let dir = self.paths.borrow().snapshots();
+        let dir = self.paths().snapshots();
         let seqs = snapshots.iter().map(|snapshot| snapshot.seq);
         let later = seqs.filter(|seq| *seq > last.to_u64());
         // A snapshot that is still held would be restored.
-        self.release_snapshots_above(&dir, last);
+        self.own.release_snapshots_above(&dir, last);
         remove_durably(&self.disk, &dir, later).await?;
-        self.guard().retain_snapshots(&dir, |seq| seq <= last.to_u64());
+        self.own.guard().retain_snapshots(&dir, |seq| seq <= last.to_u64());
         Ok(())
     }
 }

@@ -32,23 +32,33 @@ where
             ToLog::Truncate { last, reload } => self.truncate(last, reload).await?,
             ToLog::BeginState { zxid } => {
                 self.sync_and_report().await?;
-                store.change_files(store.begin_state(zxid)).await?;
+                store
+                    .files()
+                    .change_files(store.generations().begin_state(zxid))
+                    .await?;
             }
-            ToLog::State(bytes) => store.add_state(&bytes).await,
+            ToLog::State(bytes) => store.generations().add_state(&bytes).await,
             ToLog::EndState { metadata } => {
                 self.sync_and_report().await?;
-                let is_ready = store.change_files(store.end_state(&metadata)).await?;
-                let replaced = if is_ready { Some(store.own_writes().await) } else { None };
+                let is_ready = store
+                    .files()
+                    .change_files(store.generations().end_state(&metadata))
+                    .await?;
+                let replaced = if is_ready {
+                    Some(store.generations().own_writes().await)
+                } else {
+                    None
+                };
                 self.report(FromLog::StateReady { replaced });
             }
-            ToLog::Compared(comparison) => store.set_comparison(*comparison),
+            ToLog::Compared(comparison) => store.generations().set_comparison(*comparison),
             ToLog::Reload => {
                 self.sync_and_report().await?;
-                let reload = store.change_files(store.reload());
+                let reload = store.files().change_files(store.generations().reload());
                 let tree = Box::new(self.shared.replica_progress.while_loading(reload).await?);
                 self.report(FromLog::Reloaded { tree });
             }
-            ToLog::Damaged => store.mark_damaged(),
+            ToLog::Damaged => store.generations().mark_damaged(),
             ToLog::Locate { link, zxid } => {
                 let this = self.clone();
                 self.report_when_done(async move {
@@ -73,12 +83,12 @@ where
     /// Saves the epochs. With `adopt`, the staged generation becomes current, and the old one is removed.
     async fn save_epochs(&self, epochs: Epochs, adopt: bool) -> Result<(), MemberStoreError> {
         self.sync_and_report().await?;
-        let snapshot_dir = self.store.change_files(self.store.save(epochs, adopt)).await?;
+        let snapshot_dir = self.store.files().change_files(self.store.save(epochs, adopt)).await?;
         if snapshot_dir.is_some() {
             let store = Rc::clone(&self.store);
             let shared = Arc::clone(&self.shared);
             let clean_up = async move {
-                store.remove_stale().await;
+                store.generations().remove_stale().await;
                 file_watch::count_lost_histories(&store, &shared).await;
             };
             runtime::spawn(clean_up).detach();
@@ -90,7 +100,7 @@ where
     /// Truncates the log after `last`. With `reload`, the report includes the tree at that zxid.
     async fn truncate(&self, last: Zxid, reload: bool) -> Result<(), MemberStoreError> {
         self.sync_and_report().await?;
-        let truncation = self.store.change_files(self.store.truncate(last, reload));
+        let truncation = self.store.files().change_files(self.store.truncate(last, reload));
         let (kept, tree) = match self.shared.replica_progress.while_loading(truncation).await? {
             Some(truncation) => (Some(truncation.kept), truncation.tree),
             None => (None, None),
@@ -102,7 +112,7 @@ where
     /// Stores the committed member list. A full disk delays a required save, and skips any other.
     async fn save_members(&self, list: &Arc<EnsembleConfig>, is_required: bool) -> Result<(), MemberStoreError> {
         let mut is_logged = false;
-        while let Err(source) = self.store.change_files(self.store.save_members(list)).await {
+        while let Err(source) = self.store.files().change_files(self.store.save_members(list)).await {
             let path = self.store.paths().committed_members();
             if !matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
                 return Err(MemberStoreError::Members { path, source });

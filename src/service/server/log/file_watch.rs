@@ -12,14 +12,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_dir::member_store::{FileStatus, MemberStore, Replacement};
+use data_dir::member_store::{ChangeMarks, FileStatus, MemberStore, Replacement};
 use futures_lite::future;
 use ids::Zxid;
 use process::error::RunError;
 use runtime::{sleep, sleep_at_most};
 use shared::{LogRoom, Shared};
 use storage::Disk;
-use storage::disk::ChangeMark;
 
 /// The time between two searches for lost files. Each is about ten calls on other threads.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -43,13 +42,13 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// For how long the files have had the same marks.
 #[derive(Default)]
 struct Changes {
-    marks: Option<Vec<Option<ChangeMark>>>,
+    marks: Option<ChangeMarks>,
     unchanged_intervals: u32,
 }
 
 impl Changes {
     /// Records the marks before a search, and returns whether it would only repeat the earlier ones.
-    fn is_settled(&mut self, marks: Option<Vec<Option<ChangeMark>>>) -> bool {
+    fn is_settled(&mut self, marks: Option<ChangeMarks>) -> bool {
         if marks.is_some() && marks == self.marks {
             self.unchanged_intervals = self.unchanged_intervals.saturating_add(1);
         } else {
@@ -62,7 +61,7 @@ impl Changes {
 
 /// Watches the files until the executor ends.
 pub(crate) async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
-    store.begin_watching().await;
+    store.files().begin_watching().await;
     runtime::spawn(touch_periodically(Rc::clone(&store))).detach();
 
     let is_snapshot_requested = Rc::new(Cell::new(false));
@@ -73,14 +72,14 @@ pub(crate) async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared
         for search in 0..SEARCHES_PER_REFRESH {
             sleep_at_most(interval).await;
             let do_writes_wait = interval == WAITING_SEARCH_INTERVAL;
-            let marks = store.change_marks().await.filter(|_| !do_writes_wait);
+            let marks = store.files().change_marks().await.filter(|_| !do_writes_wait);
             if changes.is_settled(marks) && search > 0 {
                 continue;
             }
 
             // A snapshot that is finished during the search may not have been seen.
             let was_requested = is_snapshot_requested.get();
-            let replacement = store.restore_files().await;
+            let replacement = store.files().restore_files().await;
             if let Some(Replacement::Snapshot(covered)) = replacement
                 && !was_requested
             {
@@ -91,13 +90,13 @@ pub(crate) async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared
             }
             interval = replacement.map_or(SEARCH_INTERVAL, |_| WAITING_SEARCH_INTERVAL);
         }
-        store.refresh_texts().await;
+        store.files().refresh_texts().await;
     }
 }
 
 /// Publishes how many states with lost writes are on the disk. The operator may remove one at any time.
 pub(super) async fn count_lost_histories<D: Disk>(store: &MemberStore<D>, shared: &Shared) {
-    if let Ok(count) = store.lost_histories().await {
+    if let Ok(count) = store.generations().lost_histories().await {
         shared.observations.set_lost_histories(count as u64);
     }
 }
@@ -115,7 +114,7 @@ pub(crate) async fn check_before_exit<D: Disk>(
 ) -> Result<(), RunError> {
     let is_replacing = Cell::new(false);
     let restore = async {
-        while let Some(replacement) = store.restore_files().await {
+        while let Some(replacement) = store.files().restore_files().await {
             is_replacing.set(true);
             if let Replacement::Snapshot(covered) = replacement {
                 shared.scrubbing.snapshots.request(covered).await;
@@ -127,14 +126,14 @@ pub(crate) async fn check_before_exit<D: Disk>(
     let give_up = async {
         sleep(timeout).await;
         let is_saving = || is_replacing.get() && shared.file_guard.handshake.is_writing_snapshot();
-        while store.file_status() == FileStatus::Restoring || is_saving() {
+        while store.files().file_status() == FileStatus::Restoring || is_saving() {
             sleep(EXIT_POLL_INTERVAL).await;
         }
         // A finished snapshot needs one more search.
         if is_replacing.get() {
             sleep(timeout).await;
         }
-        store.file_status() == FileStatus::InPlace && !is_replacing.get()
+        store.files().file_status() == FileStatus::InPlace && !is_replacing.get()
     };
 
     let is_complete = future::or(restore, give_up).await;
@@ -169,7 +168,7 @@ async fn request_snapshot<D: Disk>(
 
 async fn touch_periodically<D: Disk>(store: Rc<MemberStore<D>>) {
     loop {
-        store.touch_files().await;
+        store.files().touch_files().await;
         sleep(TOUCH_INTERVAL).await;
     }
 }

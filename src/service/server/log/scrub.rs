@@ -238,7 +238,7 @@ impl<D: Disk> Scrubber<D> {
     async fn try_heal(&self) -> bool {
         if let Some(open) = self.last_damaged_segment().filter(DurableSegment::is_open) {
             Probe::ScrubberClosesDamagedSegment.reach();
-            self.store.wait_for_restoration().await;
+            self.store.files().wait_for_restoration().await;
             // If the sync fails, the log's own tasks get the same error and stop the server.
             let _ = self.store.log().close_segment(open.id).await;
         }

@@ -71,7 +71,7 @@ where
         loop {
             let request = self.shared.disk_space.purges.next().await;
             // The space keeper may remove them next.
-            self.store.release_old_snapshots().await;
+            self.store.files().release_old_snapshots().await;
             let purged = self.log.purge_urgently(request.body).await;
             // The requester is gone if the server is stopping.
             _ = request.reply.send(purged);

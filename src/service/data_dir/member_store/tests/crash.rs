@@ -85,7 +85,7 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
         adopt_staged(&store, epochs(2, 2)).unwrap();
         disk.note(ADOPTED);
 
-        block_on(store.remove_stale());
+        block_on(store.generations().remove_stale());
         append_synced(&store, [zxid(2, 2)]);
         disk.note(APPENDED);
 

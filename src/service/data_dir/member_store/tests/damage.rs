@@ -86,12 +86,12 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
     assert_eq!(tree.last_zxid(), Zxid::ZERO);
     // The first leader fails during the transfer.
     assert!(stage(&store, &mut tree_of([zxid(1, 9)])));
-    assert_eq!(block_on(store.reload()).unwrap().last_zxid(), Zxid::ZERO);
+    assert_eq!(block_on(store.generations().reload()).unwrap().last_zxid(), Zxid::ZERO);
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
 
     adopt_staged(&store, epochs(2, 2)).unwrap();
     disk.note(ADOPTED);
-    block_on(store.remove_stale());
+    block_on(store.generations().remove_stale());
 
     let set_aside = Path::new("/log/damaged").join(segment.file_name().unwrap());
     assert_eq!(disk.bytes(&set_aside), damaged);

@@ -29,7 +29,7 @@ fn stage_for_own_history(store: &MemberStore<MemDisk>, leader: &mut Tree) {
 /// Adopts the staged state, and returns the names of the directories that keep a state.
 fn kept_after_adoption(disk: &MemDisk, store: &MemberStore<MemDisk>) -> Vec<String> {
     adopt_staged(store, epochs(9, 9)).unwrap();
-    block_on(store.remove_stale());
+    block_on(store.generations().remove_stale());
 
     let mut names = block_on(disk.names_async(Path::new("/data"))).unwrap();
     let prefixes = ["lost-", "superseded-", "damaged"];
@@ -78,7 +78,7 @@ fn a_tree_that_differs_is_damaged_only_if_the_leader_has_the_same_history() {
     for (mut leader, kept) in [(tree_of(own_history()), "damaged"), (without_starts, "lost-0")] {
         let disk = new_disk();
         let store = committed_store(&disk);
-        store.mark_damaged();
+        store.generations().mark_damaged();
         stage_for_own_history(&store, &mut leader);
         assert_eq!(kept_after_adoption(&disk, &store), [kept]);
     }

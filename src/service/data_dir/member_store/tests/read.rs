@@ -11,7 +11,7 @@ const LEARNER: LinkId = LinkId(1);
 const LONG_LOG_END: u32 = 600;
 
 /// Reads one part of the log for `link`.
-fn read_part(store: &MemberStore<MemDisk>, link: LinkId, after: Zxid, upto: Zxid) -> Option<reading::Entries> {
+fn read_part(store: &MemberStore<MemDisk>, link: LinkId, after: Zxid, upto: Zxid) -> Option<Entries> {
     block_on(store.read(link, after, upto))
 }
 
@@ -83,12 +83,16 @@ fn the_log_is_read_part_by_part() {
             after = *zxid;
         }
         if after < upto {
-            assert_eq!(store.readers.len(), 1, "a reader is cached until it reaches its end");
+            assert_eq!(
+                store.generations.readers().len(),
+                1,
+                "a reader is cached until it reaches its end"
+            );
         }
     }
 
     assert_eq!(after, upto);
-    assert_eq!(store.readers.len(), 0);
+    assert_eq!(store.generations.readers().len(), 0);
     assert_eq!(reads, 6, "580 entries of 10 KiB, in parts of 1 MiB");
 
     let beyond_end = read_part(&store, LEARNER, zxid(1, LONG_LOG_END), zxid(1, LONG_LOG_END + 100));
@@ -103,14 +107,14 @@ fn cached_readers_are_bounded_and_dropped_with_their_log() {
     for link in 0..=last_link.0 {
         read_part(&store, LinkId(link), zxid(1, 1), end).unwrap();
     }
-    assert_eq!(store.readers.len(), reading::CURSORS_MAX);
+    assert_eq!(store.generations.readers().len(), reading::CURSORS_MAX);
 
     let entries = read_part(&store, last_link, zxid(1, 7), end).unwrap();
     let (first_zxid, _) = entries[0];
     assert_eq!(first_zxid, zxid(1, 8), "a read at another position starts a new cursor");
 
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
-    assert_eq!(store.readers.len(), 0);
+    assert_eq!(store.generations.readers().len(), 0);
     let entries = read_part(&store, last_link, zxid(1, 7), end);
     assert_eq!(entries, None, "the new log does not reach back");
 }

@@ -13,8 +13,8 @@ use ids::Zxid;
 use output::cause::with_cause;
 use storage::{Disk, Log};
 
-use super::MemberStore;
-use super::needed::{Kind, NeededFile};
+use super::FileWatch;
+use crate::member_store::needed::{Kind, NeededFile};
 
 /// What the server waits for before it acknowledges writes again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,10 +25,7 @@ pub enum Replacement {
     Segment,
 }
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
+impl<D: Disk> FileWatch<D> {
     /// Records what has to replace the `lost` files, which cannot be restored. The sync task waits until that exists.
     pub(super) fn note_replacement(&self, lost: &[NeededFile<D>]) {
         let mut first = None;
@@ -53,10 +50,10 @@ where
         }
 
         match covered {
-            Some(_) => self.guard().handshake.begin_waiting(),
-            None => self.guard().handshake.end_waiting(),
+            Some(_) => self.own.guard().handshake.begin_waiting(),
+            None => self.own.guard().handshake.end_waiting(),
         }
-        let was_waiting = self.restoration.replacement.replace(replacement).is_some();
+        let was_waiting = self.replacement.replace(replacement).is_some();
         match first {
             Some(first) if !was_waiting => tracing::error!(
                 "{} {}, and cannot be copied back: no writes are acknowledged until the server has saved its state \
@@ -78,34 +75,38 @@ where
     /// Returns whether the sync task must wait for a replacement. A member that is about to adopt another state does
     /// not, because it writes no snapshot until then.
     pub(super) fn awaits_replacement(&self) -> bool {
-        self.restoration.replacement.get().is_some() && !self.is_damaged() && self.staged.borrow().is_none()
+        self.replacement.get().is_some() && !self.generations.awaits_adoption()
     }
 
     /// Continues the log in a new segment, if only that is missing. Returns whether it did.
     pub(super) async fn leave_lost_segment(&self) -> bool {
-        let _pausing = self.restoration.pausing.lock().await;
-        let sync_guard = self.log.syncing.lock().await;
+        let _pausing = self.pausing.lock().await;
+        let sync_guard = self.generations.log().syncing.lock().await;
         // Another task may have synced the log since the snapshot was found sufficient.
-        let log = self.log.log();
+        let log = self.generations.log().log();
         if !self.awaits_replacement() || !self.has_snapshot_of(&log) || !log.continue_in_next_segment() {
             return false;
         }
-        self.readers.clear();
+        self.generations.readers().clear();
         // If the sync fails, the log's own tasks get the same error and stop the server.
-        self.log.sync_locked(&sync_guard).await.is_ok()
+        self.generations.log().sync_locked(&sync_guard).await.is_ok()
     }
 
     /// Sets the overwritten segments aside. A restart must no longer need them.
     pub(super) async fn set_overwritten_aside(&self) {
-        let _purging = self.log.purging.lock().await;
-        if let Err(error) = self.log.log().set_overwritten_aside().await {
+        let _purging = self.generations.log().purging.lock().await;
+        if let Err(error) = self.generations.log().log().set_overwritten_aside().await {
             tracing::warn!("cannot set an overwritten segment aside: {}", with_cause(&error));
         }
     }
 
     /// Returns whether the held snapshot of the newest generation has all durable records of `log`.
     fn has_snapshot_of(&self, log: &Log<D>) -> bool {
-        let (paths, _) = self.generations().pop().expect("there is a current generation");
-        self.held_snapshot(&paths.snapshots()).unwrap_or(0) >= log.durable_seq()
+        let (paths, _) = self
+            .generations
+            .with_logs()
+            .pop()
+            .expect("there is a current generation");
+        self.own.held_snapshot(&paths.snapshots()).unwrap_or(0) >= log.durable_seq()
     }
 }

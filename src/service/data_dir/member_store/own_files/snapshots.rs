@@ -5,50 +5,63 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ids::Zxid;
-use shared::file_guard::Origin;
+use shared::file_guard::{FileGuard, Origin};
 use storage::held::is_missing;
 use storage::log::Search;
 use storage::snapshot::Trailer;
 use storage::{Disk, Log, snapshot};
 
-use super::MemberStore;
+use super::OwnFiles;
 use crate::snapshot::Lineage;
 
 /// The most times that the snapshots are listed in a row. A purge may remove the newest listed one before it is opened.
 const LISTINGS_MAX: usize = 3;
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
-    /// Holds the newest snapshot instead of older ones, whose removal would free no space while they are open. It does
-    /// not wait for a restoration, which may need that space. The caller must keep truncations from running meanwhile.
-    pub async fn release_old_snapshots(&self) {
-        let (paths, log) = self.generations().swap_remove(0);
-        let dir = paths.snapshots();
-        if let Err(error) = self.hold_newest_snapshot(&dir, &log).await {
+impl<D: Disk> OwnFiles<D> {
+    /// Registers the snapshots that recovery has found in `dir` with `guard`, and uses that from now on.
+    pub(crate) fn share_snapshots(&self, guard: Arc<FileGuard>, dir: &Path, log: &Log<D>) {
+        let found = self.found_snapshots.take();
+        for seq in found.seqs {
+            guard.register(dir, seq, None);
+        }
+        if let Some((seq, metadata)) = found.loaded {
+            guard.register(dir, seq, Some(&metadata));
+        }
+        guard.watch(dir, log.salt());
+        self.guard.replace(guard);
+    }
+
+    /// Returns the state that is shared with the snapshot writer.
+    pub(crate) fn guard(&self) -> Arc<FileGuard> {
+        Arc::clone(&self.guard.borrow())
+    }
+
+    /// Holds the newest snapshot in `dir` instead of older ones.
+    pub(crate) async fn release_old_snapshots(&self, dir: &Path, log: &Log<D>) {
+        if let Err(error) = self.hold_newest_snapshot(dir, log).await {
             tracing::debug!("cannot open the newest snapshot: {error}");
         }
-        let newest = self.held_snapshot(&dir).unwrap_or(0);
+        let newest = self.held_snapshot(dir).unwrap_or(0);
         self.held
-            .retain(|path| seq_in(&dir, path).is_none_or(|seq| seq == newest));
+            .retain(|path| seq_in(dir, path).is_none_or(|seq| seq == newest));
     }
 
     /// Releases the snapshots in `dir` that contain transactions after `last`.
-    pub(super) fn release_snapshots_above(&self, dir: &Path, last: Zxid) {
+    pub(crate) fn release_snapshots_above(&self, dir: &Path, last: Zxid) {
         self.held
             .retain(|path| seq_in(dir, path).is_none_or(|seq| seq <= last.to_u64()));
     }
 
     /// Returns the seq of the newest held snapshot in `dir`.
-    pub(super) fn held_snapshot(&self, dir: &Path) -> Option<u64> {
+    pub(crate) fn held_snapshot(&self, dir: &Path) -> Option<u64> {
         self.held.paths().iter().filter_map(|path| seq_in(dir, path)).max()
     }
 
     /// Holds the newest own snapshot in `dir` that has a trailer, unless it is older than the held one.
-    pub(super) async fn hold_newest_snapshot(&self, dir: &Path, log: &Log<D>) -> io::Result<()> {
+    pub(crate) async fn hold_newest_snapshot(&self, dir: &Path, log: &Log<D>) -> io::Result<()> {
         for _ in 0..LISTINGS_MAX {
             match self.try_to_hold_newest_snapshot(dir, log).await {
                 Err(error) if is_missing(&error) => {}
@@ -59,7 +72,7 @@ where
     }
 
     /// Returns the snapshots in `dir` that belong to another server or to an earlier time.
-    pub(super) async fn foreign_snapshots(&self, dir: &Path, log: &Log<D>, search: Search) -> io::Result<Vec<PathBuf>> {
+    pub(crate) async fn foreign_snapshots(&self, dir: &Path, log: &Log<D>, search: Search) -> io::Result<Vec<PathBuf>> {
         let held_seq = self.held_snapshot(dir);
         let seqs = self.list_snapshots(dir).await?;
         let guard = self.guard();
@@ -135,7 +148,7 @@ where
         };
         if is_own {
             self.held.insert(&path, file);
-            self.contents.set(&path, trailer.sample);
+            self.set(&path, trailer.sample);
         }
         Ok(is_own)
     }

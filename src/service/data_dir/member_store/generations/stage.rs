@@ -14,22 +14,30 @@ use output::cause::with_cause;
 use runtime::mutex::MutexGuard;
 use storage::{Disk, GenerationError, Log, LogOptions, OpenError, SnapshotError, SnapshotWriter, prepare_generation};
 
-use super::kept::LOST_HISTORIES_MAX;
-use super::{MemberStore, MemberStoreError, remove};
+use super::{Generations, remove};
+use crate::member_store::kept::{self, LOST_HISTORIES_MAX};
+use crate::member_store::{Comparison, MemberStoreError, OwnWrites};
 use crate::recovery::data_paths::DataPaths;
 use crate::snapshot;
 
-/// A state that has not been adopted yet.
-pub(super) enum Staged<D: Disk> {
+/// How far a state has been staged.
+pub(super) enum Stage<D: Disk> {
+    /// No state is staged, or a step that writes its snapshot is running.
+    Empty,
     /// Its snapshot is being written.
     Writing { zxid: Zxid, writer: Box<SnapshotWriter<D>> },
     /// Its snapshot is complete and durable, and new entries go to its log.
-    Ready,
+    Ready {
+        /// The current generation's log. It becomes active again if the staged state is discarded.
+        parked: Rc<Log<D>>,
+        /// What the snapshot has of the writes in `parked`. It proves nothing until the replica has compared them.
+        comparison: Comparison,
+    },
 }
 
 /// Why a state could not be staged.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum StageError {
+enum StageError {
     #[error(transparent)]
     Generation(#[from] GenerationError),
     /// Files of the previous generation are still there.
@@ -45,10 +53,7 @@ pub(super) enum StageError {
     Open(OpenError),
 }
 
-impl<D: Disk> MemberStore<D>
-where
-    D::Map: Send,
-{
+impl<D: Disk> Generations<D> {
     /// Starts staging another member's snapshot at `zxid`, discarding any previously staged state. A failure to write
     /// it is reported by `end_state`.
     ///
@@ -63,7 +68,7 @@ where
         match self.create_snapshot(zxid).await {
             Ok(writer) => {
                 let writer = Box::new(writer);
-                self.staged.replace(Some(Staged::Writing { zxid, writer }));
+                self.stage.replace(Stage::Writing { zxid, writer });
             }
             Err(error) => tracing::error!("cannot write the leader's state: {}", with_cause(&error)),
         }
@@ -91,12 +96,12 @@ where
 
     /// Adds a piece of the snapshot's body. If this fails, or staging was not started, `end_state` reports it.
     pub async fn add_state(&self, bytes: &[u8]) {
-        let Some(Staged::Writing { zxid, mut writer }) = self.staged.take() else {
+        let Stage::Writing { zxid, mut writer } = self.stage.replace(Stage::Empty) else {
             return;
         };
         match writer.write(bytes).await {
             Ok(()) => {
-                self.staged.replace(Some(Staged::Writing { zxid, writer }));
+                self.stage.replace(Stage::Writing { zxid, writer });
             }
             Err(error) => {
                 tracing::error!("cannot write the leader's state: {}", with_cause(&error));
@@ -112,7 +117,7 @@ where
     /// # Errors
     /// A sync failed. The process must exit.
     pub async fn end_state(&self, metadata: &[u8]) -> Result<bool, MemberStoreError> {
-        let Some(Staged::Writing { zxid, writer }) = self.staged.take() else {
+        let Stage::Writing { zxid, writer } = self.stage.replace(Stage::Empty) else {
             return Ok(false);
         };
         let log = match self.finish_snapshot(zxid, *writer, metadata).await {
@@ -127,9 +132,9 @@ where
         self.log.sync_locked(&sync_guard).await?;
 
         let _purging = self.log.purging.lock().await;
-        let current_log = self.switch(Rc::new(log), &sync_guard);
-        self.parked.replace(Some(current_log));
-        self.staged.replace(Some(Staged::Ready));
+        let parked = self.switch(Rc::new(log), &sync_guard);
+        let comparison = Comparison::default();
+        self.stage.replace(Stage::Ready { parked, comparison });
         Ok(true)
     }
 
@@ -145,7 +150,7 @@ where
             ..self.options.log_at(&self.next_paths())
         };
         let dir = self.next_paths().snapshots();
-        let guard = self.guard();
+        let guard = self.own.guard();
         guard.forget(&dir);
         guard.watch(&dir, options.salt);
         let metadata = snapshot::register(&guard, &dir, zxid.to_u64(), metadata);
@@ -166,27 +171,73 @@ where
         Ok(log)
     }
 
-    /// Returns whether a staged state is ready to be adopted.
-    pub(super) fn is_staged(&self) -> bool {
-        matches!(*self.staged.borrow(), Some(Staged::Ready))
+    /// Returns the writes that the staged state would replace.
+    ///
+    /// # Panics
+    /// If no state is staged.
+    pub async fn own_writes(&self) -> OwnWrites {
+        OwnWrites::of(&self.parked().expect("a state is staged")).await
+    }
+
+    /// Records how the snapshot of the staged state compares with the [`own_writes`](Generations::own_writes).
+    pub fn set_comparison(&self, new: Comparison) {
+        if let Stage::Ready { comparison, .. } = &mut *self.stage.borrow_mut() {
+            *comparison = new;
+        }
+    }
+
+    /// Records that a leader has asked to truncate committed transactions of the log that ends at `last`.
+    pub(crate) fn on_refused_truncation(&self, last: Zxid) {
+        self.refused_truncation.set(Some(last));
+    }
+
+    /// Marks the current generation (`kept`), unless the staged state is known to have all of its writes. The staged
+    /// log must be durable.
+    pub(crate) async fn mark_if_needed(&self) -> Result<(), MemberStoreError> {
+        let comparison = match &mut *self.stage.borrow_mut() {
+            Stage::Ready { comparison, .. } => std::mem::take(comparison),
+            _ => panic!("a state must be completely staged before it is adopted"),
+        };
+        let evidence = comparison.with_log(&self.log.log()).await;
+        match evidence.reason_to_keep(self.refused_truncation.take(), self.is_damaged()) {
+            Some(reason) => kept::mark(&self.disk, &self.paths(), reason, evidence.last()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether a state is staged, completely or in part.
+    pub(crate) fn is_staging(&self) -> bool {
+        !matches!(*self.stage.borrow(), Stage::Empty)
+    }
+
+    /// Returns the paths and the log of the current generation, and then those of the staged one if it has a log.
+    pub(crate) fn with_logs(&self) -> Vec<(DataPaths, Rc<Log<D>>)> {
+        match self.parked() {
+            Some(parked) => vec![(self.paths(), parked), (self.next_paths(), self.log.log())],
+            None => vec![(self.paths(), self.log.log())],
+        }
+    }
+
+    fn parked(&self) -> Option<Rc<Log<D>>> {
+        match &*self.stage.borrow() {
+            Stage::Ready { parked, .. } => Some(Rc::clone(parked)),
+            Stage::Empty | Stage::Writing { .. } => None,
+        }
     }
 
     /// Discards the staged state, if any. New entries go to the current state's log again.
     pub(super) async fn drop_staged(&self, sync_guard: &MutexGuard<'_>) {
-        let Some(staged) = self.staged.take() else { return };
-        self.comparison.take();
-        if let Staged::Writing { writer, .. } = staged {
-            writer.abandon().await;
-        }
-        if let Some(log) = self.parked.take() {
-            drop(self.switch(log, sync_guard));
+        match self.stage.replace(Stage::Empty) {
+            Stage::Empty => return,
+            Stage::Writing { writer, .. } => writer.abandon().await,
+            Stage::Ready { parked, .. } => drop(self.switch(parked, sync_guard)),
         }
         self.remove_staged_files().await;
     }
 
     /// Returns the paths of the generation in which a state is staged.
-    pub(super) fn next_paths(&self) -> DataPaths {
-        self.paths().with_generation(self.record.get().generation + 1)
+    fn next_paths(&self) -> DataPaths {
+        self.paths().with_generation(self.registered() + 1)
     }
 
     /// Removes the staged files. Any that remain are removed when another state is staged, or at the next start.
