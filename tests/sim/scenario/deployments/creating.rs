@@ -1,8 +1,12 @@
 //! The first start of an ensemble with a fixed member list.
 
+use std::sync::Arc;
+
+use zab::config::EnsembleConfig;
+
 use super::{THREE, unpublish, with_wildcard};
-use crate::ensemble::{Settings, SimEnsemble};
-use crate::lists::{assert_all_have, spawn_with};
+use crate::ensemble::{INIT_LIMIT, QUORUM_BOOTSTRAP, Settings, SimEnsemble};
+use crate::lists::{assert_all_have, list_of, prepare_static, spawn_with};
 use crate::{SEEDS, for_seeds};
 use sim::schedule::{MILLI, SECOND};
 
@@ -60,5 +64,44 @@ fn the_first_server_can_restart_as_soon_as_it_has_served() {
         ensemble.terminate(0);
         ensemble.restart(&[0]);
         assert_all_have(&ensemble, &THREE, "/protected");
+    });
+}
+
+/// Returns the list of Altinity's manifest, in which the first member is a quorum by itself.
+fn weighted_list() -> Arc<EnsembleConfig> {
+    let weights = "group.1=1:2:3\nweight.1=10\nweight.2=1\nweight.3=1";
+    let text = format!("{weights}\n{}", list_of(&THREE, &[]).to_text());
+    Arc::new(EnsembleConfig::parse(&text).expect("it is valid"))
+}
+
+/// Altinity's manifest starts a pod only when the previous one serves, and DNS publishes only pods that serve. An empty
+/// first pod cannot know that it has not lost its volume, so it needs a setting.
+///
+/// Regression: the other pods waited for their names, although no quorum depends on their votes.
+#[test]
+fn a_first_pod_that_is_a_quorum_by_itself_creates_an_ensemble_only_with_a_setting() {
+    for_seeds(2, |seed| {
+        let mut ensemble = prepare_static(seed, 3);
+        let names = THREE.map(|pod| (pod, unpublish(&ensemble, pod)));
+        spawn_with(&mut ensemble, &[0], &weighted_list());
+        ensemble.run_for(INIT_LIMIT);
+        assert!(!ensemble.status()[0].is_serving);
+        ensemble.kill(&[0]);
+
+        ensemble.add_config_line(QUORUM_BOOTSTRAP);
+        for (pod, unpublished) in names {
+            ensemble.restart(&[pod]);
+            ensemble.lift_all(unpublished);
+        }
+        ensemble.create(0, "/kept", b"");
+
+        for pod in [1, 2] {
+            ensemble.wipe(&[pod]);
+            ensemble.run_for(2 * SECOND);
+            let unpublished = unpublish(&ensemble, pod);
+            ensemble.restart(&[pod]);
+            ensemble.lift_all(unpublished);
+        }
+        assert_all_have(&ensemble, &THREE, "/kept");
     });
 }

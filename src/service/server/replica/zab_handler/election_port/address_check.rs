@@ -64,7 +64,7 @@ struct Voter {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Voter,
-    /// It is an observer, or is not listed.
+    /// It is an observer, is not listed, or has a vote on which no quorum depends.
     NonVoter,
 }
 
@@ -106,10 +106,13 @@ impl AddressCheck {
         self.destinations.as_deref()
     }
 
-    /// Returns whether there is nothing to check: there is no other voter, or no list has an address of this server.
+    /// Returns whether there is nothing to check: there is no other voter, no list has an address of this server, or it
+    /// leads, which it can without any connection if its weight is a quorum.
     pub(super) fn is_needless(&self, member: &Member) -> bool {
         let is_only_voter = member.config().voters().iter().all(|sid| *sid == member.me());
-        is_only_voter || self.destinations().is_some_and(<[DialAddress]>::is_empty)
+        let has_no_address = self.destinations().is_some_and(<[DialAddress]>::is_empty);
+        let leads = member.peer().leader() == Some(member.me());
+        is_only_voter || has_no_address || leads
     }
 
     /// Returns whether this server must stay out of its ensemble, because its id may have a vote.
@@ -204,8 +207,12 @@ impl AddressCheck {
 }
 
 impl Role {
+    /// Returns the role of `me` in `list`. If another voter is a quorum by itself, every quorum includes that voter, which
+    /// therefore has all committed transactions.
     fn of(me: Sid, list: &EnsembleConfig) -> Role {
-        if list.voters().contains(&me) {
+        let is_quorum_alone = |voter: Sid| list.verifier().is_quorum(|sid| sid == voter);
+        let is_outweighed = list.voters().iter().any(|sid| *sid != me && is_quorum_alone(*sid));
+        if list.voters().contains(&me) && !is_outweighed {
             Role::Voter
         } else {
             Role::NonVoter
