@@ -35,7 +35,8 @@ pub(crate) fn remove_members(ids: &str) -> Vec<u8> {
 
 /// Encodes a reconfig that replaces all members with those in these lines.
 pub(crate) fn replace_members(lines: &[String]) -> Vec<u8> {
-    let (joining, leaving) = (None, None);
+    let joining = None;
+    let leaving = None;
     Writer::new()
         .buffer(joining)
         .buffer(leaving)

@@ -181,8 +181,10 @@ fn reconfig_explains_its_refusals_and_allows_a_single_voter() {
     reconfig(&ensemble, &["--remove", "2"]).expect_success("back to one voter");
 }
 
-/// Without `reconfigEnabled`, our leader refuses the new servers until a voter lists them. A ZooKeeper voter with the new
-/// list joins only a leader that three servers follow.
+/// Without `reconfigEnabled`, our leader refuses the new servers until a voter lists them.
+///
+/// Regression: the ZooKeeper voter that restarted first never joined. It waited for a leader that three of the five
+/// follow, and so did the new servers.
 #[test]
 #[ignore = "needs other programs"]
 fn a_mixed_ensemble_grows_from_three_to_five_by_a_rolling_restart() {

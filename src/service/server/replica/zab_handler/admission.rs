@@ -6,6 +6,10 @@
 //! The other voters' lists count too, and their notifications report them. While a rolling restart adds members, those
 //! thus get the data after the first restart, before any leader needs their votes.
 //!
+//! A ZooKeeper voter with such a longer list joins only a leader that a quorum of that list follows. The new members need
+//! the same, so after a refusal each would wait for the other. The leader then starts an election, in which that voter's
+//! own vote counts.
+//!
 //! A refusal only closes the connection. The refused server infers the reason from its leader's list.
 //!
 //! This stops mistakes. Only TLS or SASL stops a server that claims a listed id.
@@ -18,7 +22,8 @@ use output::logging::log_throttle::LogThrottle;
 use zab::config::EnsembleConfig;
 use zab::message::LinkId;
 use zab::outbox::ZabEvent;
-use zab::vote::Notification;
+use zab::peer::Peer;
+use zab::vote::{Notification, PeerState};
 
 use crate::replica::member::Member;
 
@@ -27,6 +32,8 @@ pub(super) struct Admission {
     lists: BTreeMap<Sid, ReportedList>,
     /// The leader that does not list this server, and keeps closing its connections without a reply.
     refused_by: Option<Sid>,
+    /// A ZooKeeper voter that can join this leader only through an election.
+    stranded_voter: Option<Sid>,
     warnings: LogThrottle,
 }
 
@@ -42,6 +49,7 @@ impl Admission {
         Admission {
             lists: BTreeMap::new(),
             refused_by: None,
+            stranded_voter: None,
             warnings: LogThrottle::of_members(),
         }
     }
@@ -60,12 +68,28 @@ impl Admission {
             return;
         };
 
+        let is_looking_zookeeper = !notification.is_ringkeeper && notification.state == PeerState::Looking;
+        if is_looking_zookeeper && needs_election(member, from, &config) {
+            self.stranded_voter = Some(from);
+        }
+
         let list = ReportedList {
             text: Arc::clone(text),
             members: config.members().keys().copied().collect(),
         };
         self.lists.retain(|sid, _| voters.contains(sid));
         self.lists.insert(from, list);
+    }
+
+    /// Resigns if a voter needs an election to join. That happens at most once for each list that the voter reports.
+    pub(super) fn resign_if_needed(&mut self, member: &mut Member) {
+        if let Some(voter) = self.stranded_voter.take() {
+            tracing::info!(
+                voter = voter.to_u64(),
+                "starting an election: a ZooKeeper voter has a longer member list, and cannot join otherwise"
+            );
+            member.input(Peer::resign);
+        }
     }
 
     /// Returns whether the server `sid` may be a learner of this member.
@@ -125,4 +149,14 @@ impl Admission {
     pub(super) fn refused_by(&self) -> Option<Sid> {
         self.refused_by
     }
+}
+
+/// Returns whether `member` leads without `reconfigEnabled`, and has a quorum of `list` only together with `voter`.
+fn needs_election(member: &Member, voter: Sid, list: &EnsembleConfig) -> bool {
+    let peer = member.peer();
+    let leads = peer.leader() == Some(member.me());
+    let follows = |sid: Sid| sid == member.me() || (sid != voter && member.learner_with_id(sid).is_some());
+    let has_quorum = list.verifier().is_quorum(follows);
+    let has_quorum_with_voter = list.verifier().is_quorum(|sid| sid == voter || follows(sid));
+    leads && !peer.electorate().is_dynamic() && !has_quorum && has_quorum_with_voter
 }

@@ -219,6 +219,7 @@ impl ZabHandler<'_> {
         while let Some(link) = self.zab.election.admission().find_unlisted(self.member) {
             self.refuse_learner(link);
         }
+        self.with_election(|election, member| election.admission().resign_if_needed(member));
     }
 
     /// Disconnects a server that no voter lists.
