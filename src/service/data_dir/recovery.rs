@@ -520,3 +520,6 @@ pub fn strategy(configured: LogStrategy) -> Strategy {
         LogStrategy::Mapped => Strategy::Mapped,
     }
 }
+
+#[cfg(test)]
+mod tests;
