@@ -46,6 +46,7 @@ use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
 use crate::origin::{EnsembleId, HeldData};
 use crate::outbox::Epochs;
+use crate::standing::Standing;
 use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, PeerState, Vote, sid_to_wire};
 
 mod answering;
@@ -197,8 +198,9 @@ pub struct Election {
     unreachable: BTreeSet<Sid>,
     /// The data that this server reports in its notifications.
     holds: HeldData,
-    /// This server's saved epochs, which show whether it was just restored.
+    /// This server's saved epochs, which show where its data comes from.
     epochs: Epochs,
+    standing: Standing,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign_voters: BTreeSet<Sid>,
     /// The voters for which this server may vote although it has no data, each with its recovery seed. They have the
@@ -247,6 +249,7 @@ impl Election {
             unreachable: BTreeSet::new(),
             holds: HeldData::default(),
             epochs: Epochs::default(),
+            standing: Standing::Blank,
             foreign_voters: BTreeSet::new(),
             survivors: BTreeMap::new(),
             reported_config_version: settings.config_version_min.saturating_sub(1),
@@ -383,14 +386,11 @@ impl Election {
         self.premature_decisions = 0;
     }
 
-    /// Sets the data that this server reports, starting with the next notification.
-    pub fn set_holds(&mut self, holds: HeldData) {
-        self.holds = holds;
-    }
-
-    /// Sets the epochs that this server has saved.
-    pub(crate) fn set_epochs(&mut self, epochs: Epochs) {
+    /// Sets what this server has on its disk. It reports `holds`, starting with the next notification.
+    pub(crate) fn set_own_data(&mut self, standing: Standing, epochs: Epochs, holds: HeldData) {
+        self.standing = standing;
         self.epochs = epochs;
+        self.holds = holds;
     }
 
     /// Sets whether this server waits for more voters. While it does, it elects no leader, and only joins an existing

@@ -30,9 +30,9 @@ pub use reconfig::is_observer;
 use crate::electorate::Electorate;
 use crate::history::History;
 use crate::message::{Hello, LinkId, Packet};
-use crate::origin::DataOrigin;
 use crate::outbox::{Action, CloseReason, Epochs, Outbox};
 use crate::settings::ZabLimits;
+use crate::standing::{Occasion, Standing};
 use stage::LearnerStage;
 
 /// The first retry delay when connecting. The leader may finish its election slightly later than its learners.
@@ -95,15 +95,10 @@ pub struct Learner {
     /// The epoch from LEADERINFO, and 0 before that.
     epoch: Epoch,
     leader_is_ringkeeper: bool,
-    /// Whether this member has no data and is not a founder, which an operator has allowed to start empty. Such a
-    /// member abstains if its leader's ensemble already exists.
-    is_new: bool,
-    /// Whether its promise must not count toward the quorum.
-    abstains: bool,
-    /// It was restored, and has not synchronised with a leader since.
-    is_just_restored: bool,
-    /// The ensemble id that the leader sent. `None` if the leader does not store ids.
-    leader_origin: Option<DataOrigin>,
+    /// The standing with which this member began the term.
+    standing: Standing,
+    /// What decides whether its promise counts.
+    occasion: Occasion,
     /// Whether the decided ensemble id has been saved or is being saved.
     has_saved_decided_id: bool,
     /// A snapshot is loaded and not yet adopted.
@@ -141,10 +136,10 @@ pub struct LearnerInit {
     pub wants_snapshot: bool,
     /// The counter value at which epochs start.
     pub first_counter: u32,
-    /// Whether this member has no data and is not a founder.
-    pub is_new: bool,
-    /// Whether its promise must not count, because other members have data.
-    pub abstains: bool,
+    /// This member's standing.
+    pub standing: Standing,
+    /// What the election has shown about the term.
+    pub occasion: Occasion,
     /// The delay before the first connection attempt.
     pub connect_delay_ms: i64,
 }
@@ -159,8 +154,8 @@ impl Learner {
             link,
             wants_snapshot,
             first_counter,
-            is_new,
-            abstains,
+            standing,
+            occasion,
             connect_delay_ms,
         } = init;
 
@@ -187,10 +182,8 @@ impl Learner {
             },
             epoch: Epoch::default(),
             leader_is_ringkeeper: false,
-            is_new,
-            abstains,
-            is_just_restored: false,
-            leader_origin: None,
+            standing,
+            occasion,
             has_saved_decided_id: false,
             is_adopting: false,
             is_paused: false,

@@ -23,5 +23,6 @@ pub mod peer;
 pub mod quorum;
 pub mod restored;
 pub mod settings;
+pub mod standing;
 pub mod sync;
 pub mod vote;

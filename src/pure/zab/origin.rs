@@ -75,11 +75,6 @@ impl DataOrigin {
             self
         }
     }
-
-    /// Returns whether both ids are decided and differ.
-    pub fn is_foreign_to(self, other: DataOrigin) -> bool {
-        matches!((self, other), (DataOrigin::Decided(ours), DataOrigin::Decided(theirs)) if ours != theirs)
-    }
 }
 
 /// What a Ringkeeper member reports about its data during elections.
@@ -92,35 +87,4 @@ pub enum HeldData {
     Data,
     /// It has data of this ensemble.
     DataOf(EnsembleId),
-}
-
-impl HeldData {
-    /// Returns whether both have data of known, different ensembles.
-    pub fn is_foreign_to(self, other: HeldData) -> bool {
-        matches!((self, other), (HeldData::DataOf(ours), HeldData::DataOf(theirs)) if ours != theirs)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_decided_ids_are_foreign_to_each_other() {
-        let one = EnsembleId::new(1);
-        let two = EnsembleId::new(2);
-        assert!(DataOrigin::Decided(one).is_foreign_to(DataOrigin::Decided(two)));
-        for other in [
-            DataOrigin::Unknown,
-            DataOrigin::Founder,
-            DataOrigin::Tentative(two),
-            DataOrigin::Decided(one),
-        ] {
-            assert!(!DataOrigin::Decided(one).is_foreign_to(other));
-            assert!(!other.is_foreign_to(DataOrigin::Decided(one)));
-        }
-        assert_eq!(DataOrigin::Decided(one).to_tentative(), DataOrigin::Tentative(one));
-        assert!(HeldData::DataOf(one).is_foreign_to(HeldData::DataOf(two)));
-        assert!(!HeldData::Data.is_foreign_to(HeldData::DataOf(two)));
-    }
 }

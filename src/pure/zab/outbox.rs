@@ -299,23 +299,6 @@ pub enum ZabEvent {
         /// This member's current epoch.
         epoch: Epoch,
     },
-    /// This member abstains and has had no leader for a while. Repeated periodically.
-    Abstains {
-        /// A member known to have data. `None` if none is known, and this member is not allowed to start empty.
-        because: Option<Sid>,
-    },
-    /// This empty member votes for neither of two members that were recovered separately. Repeated periodically.
-    RivalSurvivors {
-        /// The survivor with the lower id.
-        first: Sid,
-        /// The other survivor.
-        second: Sid,
-    },
-    /// This empty member has promised an epoch to a recovered survivor, and has had no leader for a while. Repeated
-    /// periodically.
-    WaitsForSurvivor,
-    /// This member is damaged, and has had no leader for a while. Repeated periodically.
-    WaitsToHeal,
     /// This member has replaced its damaged state with the leader's.
     Healed,
     /// This member waits before it connects to its leader, because it has repeatedly fetched that leader's state in
@@ -338,12 +321,6 @@ pub enum ZabEvent {
     Excluded {
         /// The member.
         member: Sid,
-    },
-    /// There has been no leader for a while, and one of two members was restored after the other had joined the
-    /// restored ensemble. They do not elect a leader together. Repeated from time to time.
-    WaitsForEarlierMembers {
-        /// The one that was restored late: this member or the other.
-        late: Sid,
     },
     /// This member was just restored, and receives the transactions that its ensemble has committed since the restored
     /// state.

@@ -24,13 +24,12 @@ mod local_state;
 mod member;
 mod minority;
 mod mode;
-mod newcomer;
 mod observer_delay;
 mod priority;
 mod support;
 mod transitions;
 mod unanswered;
-mod warnings;
+mod wait;
 mod yielding;
 
 use alloc::sync::Arc;
@@ -45,8 +44,9 @@ use crate::history::History;
 use crate::leader::{Leader, LearnerHandler, Priority, StepAside};
 use crate::message::LinkId;
 use crate::origin::EnsembleId;
-use crate::outbox::{Epochs, ZabEvent};
+use crate::outbox::Epochs;
 use crate::settings::ZabLimits;
+use crate::standing::Standing;
 use candidate::Candidate;
 use early_learners::EarlyLearners;
 use fetch_backoff::FetchBackoff;
@@ -58,7 +58,7 @@ use member::Member;
 use mode::{PeerMode, Settling};
 use observer_delay::ObserverDelay;
 use priority::HandoverBackoff;
-use warnings::LeaderlessWarnings;
+pub use wait::Wait;
 
 /// The minimum interval between ticks.
 const PAUSE_MIN_MS: i64 = 5;
@@ -82,6 +82,8 @@ pub struct PeerInit {
     pub limits: ZabLimits,
     /// The epochs stored on disk.
     pub epochs: Epochs,
+    /// The standing that the files on disk give this member.
+    pub standing: Standing,
     /// The last transaction on disk. All transactions up to it are applied.
     pub last: Zxid,
     /// The counter at which epochs start; the first proposal gets the next value. 0, except in rollover tests.
@@ -103,7 +105,6 @@ pub struct Peer {
     election: Election,
     candidate: Candidate,
     foreign_data: ForeignData,
-    warnings: LeaderlessWarnings,
 
     // For terms as the leader
     early_learners: EarlyLearners,
@@ -137,18 +138,17 @@ impl Peer {
             current_epoch: init.epochs.current,
         };
         let mut election = Election::new(init.me, committed, proposed, candidacy, init.election);
-        election.set_holds(init.epochs.holds(init.last));
-        election.set_epochs(init.epochs);
-
         let history = History::new(init.last).with_cache_bytes(init.limits.cache_bytes);
+        let local = LocalState::new(init.standing, init.epochs, history);
+        election.set_own_data(local.standing(), local.epochs(), local.holds());
+
         Peer {
             member: Member::new(init.me, init.limits, electorate),
-            local: LocalState::new(init.epochs, history),
+            local,
             mode: PeerMode::Settling(Settling::default()),
             election,
             candidate: Candidate::new(init.may_start_empty),
             foreign_data: ForeignData::default(),
-            warnings: LeaderlessWarnings::default(),
             early_learners: EarlyLearners::default(),
             fitness: Fitness::new(),
             handover_backoff: HandoverBackoff::default(),
@@ -197,14 +197,19 @@ impl Peer {
         self.member.is_observer()
     }
 
+    /// Returns how far this member's memory can be trusted.
+    pub fn standing(&self) -> Standing {
+        self.local.standing()
+    }
+
     /// Returns whether this member waits for a leader's state to replace its own.
     pub fn is_damaged(&self) -> bool {
-        self.local.is_damaged()
+        self.standing().is_damaged()
     }
 
     /// Returns whether the state in memory may be served without a leader.
     pub fn has_usable_state(&self) -> bool {
-        !self.local.is_damaged() && !self.local.must_reload()
+        self.standing().has_usable_state() && !self.local.must_reload()
     }
 
     /// Returns whether this member is in an election, which implies that its whole log is on disk.
@@ -212,19 +217,26 @@ impl Peer {
         matches!(self.mode, PeerMode::Looking)
     }
 
-    /// Returns the voters without whose answers this member completes no election, because it has no data.
-    pub fn awaited_voters(&self) -> Vec<Sid> {
-        if self.is_looking() && self.election.awaits_voters() {
-            self.candidate.founding().awaited_voters(&self.member).collect()
-        } else {
-            Vec::new()
+    /// Returns what this member waits for because of its standing, or of another voter's.
+    pub fn wait(&self) -> Option<Wait> {
+        let founding = self.candidate.founding();
+        match self.standing() {
+            Standing::Damaged(damage) => Some(Wait::Healing(damage)),
+            _ if !self.is_looking() => None,
+            _ if let Some((first, second)) = self.election.rival_survivors() => {
+                Some(Wait::ChoiceOfSurvivor(first, second))
+            }
+            Standing::Pledged(_) => Some(Wait::Survivor),
+            Standing::Blank if let Some(holder) = founding.data_holder() => Some(Wait::MembersWithData(holder)),
+            Standing::Blank if !founding.may_found() => Some(Wait::Permission),
+            Standing::Blank => {
+                let voters: Vec<Sid> = founding.awaited_voters(&self.member).collect();
+                (!voters.is_empty()).then_some(Wait::Answers(voters))
+            }
+            Standing::Intact | Standing::Founder | Standing::Seed(_) => {
+                self.foreign_data.restored_late().map(Wait::MembersRestoredBefore)
+            }
         }
-    }
-
-    /// Returns the event that explains why this member does not vote in the current election, if it does not.
-    pub fn abstention_event(&self) -> Option<ZabEvent> {
-        let abstention = self.candidate.abstention(&self.local).filter(|_| self.is_looking())?;
-        Some(self.warnings.abstention_event(abstention))
     }
 
     /// Returns the leader, which may be this member, once this member serves clients.

@@ -1,20 +1,17 @@
-//! Distinguishes members that were restored from the same backup from members with other data.
+//! The ensemble ids and the epochs of restored and recovered members. Only this file knows their encoding.
 //!
 //! Each restored member derives a seed id from the restored state. A quorum with the same seed elects a leader. That
 //! leader fills the seed's low bits with random ones, and the resulting id is decided like any other (`origin`).
 //!
-//! Invariant: a newly restored member neither votes for nor follows a leader with other data. Two restores of the same
-//! state end up with different ids. Members that store no id, such as ZooKeeper's, are recognised by their epoch,
-//! because a restore skips [`EPOCH_GAP`] epochs.
+//! Invariant: two restores of the same state end up with different ids. Members that store no id, such as ZooKeeper's,
+//! are recognised by their epoch, because a restore skips [`EPOCH_GAP`] epochs.
 //!
 //! The first leader skips further, to an epoch that its caller derives from the time (`ZabLimits::restored_epoch_min`).
 //! Two restores of the same state therefore use different zxids.
 //!
 //! `ringkeeper recover` restores one survivor of a lost majority to its own state. Its seed is a *recovery seed*, which
-//! has a different mark. Empty members vote for the holder of such a seed and for no other member, and their promises
-//! to it count. The seed ends when the survivor begins its first term, which may fail before any other member has the
-//! data. An empty member therefore stores the seed with its promise. It has forgotten nothing since then, so it keeps
-//! voting and promising for the ensemble that comes from that seed. A wipe removes this permission.
+//! has a different mark. The seed ends when the survivor begins its first term, which may fail before any other member
+//! has the data. An empty member therefore stores the seed with its promise, and a wipe removes that pledge.
 //!
 //! A seed needs no wire or disk format of its own. It is an ordinary id with this bit pattern:
 //!
@@ -22,12 +19,11 @@
 //! bits 63..48 MARK    bits 47..20 hash of the restored state    bits 19..0 zero in a seed, random afterwards
 //! ```
 
-use ids::{Epoch, Sid, Zxid};
+use ids::{Epoch, Zxid};
 
 use crate::election::Candidacy;
-use crate::origin::{DataOrigin, EnsembleId, HeldData};
+use crate::origin::{DataOrigin, EnsembleId};
 use crate::outbox::Epochs;
-use crate::vote::Notification;
 
 /// Epochs that a restore skips. The original ensemble must have held fewer than half as many elections since the
 /// backup.
@@ -62,7 +58,7 @@ const RANDOM_BITS: u32 = 20;
 const RANDOM_MASK: u64 = (1 << RANDOM_BITS) - 1;
 
 /// The zxid in the vote of a member that was just restored. It is the lowest that beats the 0 of an empty member.
-const CANDIDACY_ZXID: Zxid = Zxid::from_u64(1);
+pub(crate) const CANDIDACY_ZXID: Zxid = Zxid::from_u64(1);
 
 /// The vote of a member that was just restored. It beats only empty members, so members with old data never elect it.
 pub(crate) const CANDIDACY: Candidacy = Candidacy {
@@ -169,54 +165,6 @@ impl Epochs {
         let is_promise = self.are_blank() && id.to_u64() >> MARK_SHIFT == PROMISE_MARK;
         is_promise.then(|| id.with_mark(RECOVERY_MARK))
     }
-
-    /// Returns whether this empty member has promised an epoch to the survivor with which the ensemble `id` began.
-    pub(crate) fn is_promised_to(&self, id: EnsembleId) -> bool {
-        self.promised_seed().is_some_and(|seed| id.seed() == Some(seed))
-    }
-
-    /// Returns the seed of the recovery that `from` belongs to, if this member is empty and may vote for `from`.
-    pub(crate) fn electable_seed(&self, from: Sid, notification: &Notification) -> Option<EnsembleId> {
-        match notification.holds {
-            HeldData::DataOf(id) if id.is_recovery_seed() => self.are_blank().then_some(id),
-            HeldData::DataOf(id) if self.is_promised_to(id) => id.seed(),
-            // A member does not report its id while that is tentative, so only the epoch of its own history shows that
-            // it has begun a term since the recovery. Its id is compared before a promise counts.
-            HeldData::Data if notification.vote.is_for(from) => {
-                let epoch = Epoch::new(u32::try_from(notification.vote.epoch).ok()?);
-                self.promised_seed().filter(|_| !predates_restore(epoch, self.accepted))
-            }
-            HeldData::DataOf(_) | HeldData::Data | HeldData::Nothing => None,
-        }
-    }
-
-    /// Returns whether this member was just restored, and the sender has or votes for data that does not come from that
-    /// state.
-    pub(crate) fn is_unrelated_to(&self, notification: &Notification) -> bool {
-        let Some(seed) = self.seed() else { return false };
-        if let HeldData::DataOf(id) = notification.holds {
-            return id.seed() != Some(seed);
-        }
-
-        let vote = notification.vote;
-        let is_old = match u32::try_from(vote.epoch) {
-            Ok(epoch) => predates_restore(Epoch::new(epoch), self.accepted),
-            // The votes of observers and of new successors have a negative epoch.
-            Err(_) => false,
-        };
-        // An empty member, or another member that was just restored, votes with at most `CANDIDACY`. Such a vote has a
-        // low epoch too, but does not come from old data.
-        let has_history = vote.epoch > 0 || vote.zxid > CANDIDACY_ZXID.to_wire();
-        is_old && has_history
-    }
-}
-
-/// Returns whether a learner without a decided id has data from before the restore that the leader's ensemble began
-/// with.
-pub(crate) fn has_old_data(learner_accepted: Epoch, leader: DataOrigin, leader_epoch: Epoch) -> bool {
-    leader.id().is_some_and(EnsembleId::is_restored)
-        && learner_accepted > Epoch::default()
-        && predates_restore(learner_accepted, leader_epoch)
 }
 
 fn skip_epochs(epoch: Epoch, gap: u32) -> Epoch {
@@ -224,6 +172,6 @@ fn skip_epochs(epoch: Epoch, gap: u32) -> Epoch {
 }
 
 /// Returns whether `epoch` is so far below `restored` that a restore must lie between them.
-fn predates_restore(epoch: Epoch, restored: Epoch) -> bool {
+pub(crate) fn predates_restore(epoch: Epoch, restored: Epoch) -> bool {
     restored.to_u32().saturating_sub(epoch.to_u32()) > EPOCH_GAP / 2
 }

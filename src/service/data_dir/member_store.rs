@@ -56,6 +56,7 @@ use crate::recovery::data_paths::{DataPaths, EMPTY_GENERATION};
 use crate::recovery::epochs::EpochRecord;
 use crate::recovery::generation::{self, Generation, RecoveryStats, StoreOptions};
 use crate::recovery::identity::{IdentityFile, LogId};
+use crate::recovery::load_error::LoadError;
 use crate::server_log::ServerLog;
 use epoch_file::EpochFile;
 use members::KnownLists;
@@ -130,7 +131,7 @@ impl<D: Disk> MemberStore<D> {
         disk: D,
         paths: DataPaths,
         options: StoreOptions,
-    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
+    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), LoadError> {
         MemberStore::open_generation(disk, paths, options, None).await
     }
 
@@ -142,7 +143,7 @@ impl<D: Disk> MemberStore<D> {
         disk: D,
         paths: DataPaths,
         options: StoreOptions,
-    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
+    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), LoadError> {
         let opened = MemberStore::open_generation(disk, paths, options, Some(EMPTY_GENERATION)).await?;
         Probe::MemberStartsDamaged.reach();
         Ok(opened)
@@ -155,7 +156,7 @@ impl<D: Disk> MemberStore<D> {
         paths: DataPaths,
         options: StoreOptions,
         generation_override: Option<u64>,
-    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
+    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), LoadError> {
         let (register, record) = epoch_file::open_and_repair(&disk, &paths).await?;
         let paths = paths.with_generation(record.map_or(0, |record| record.generation));
         let stale = generations::remove_leftovers(&disk, &paths).await;

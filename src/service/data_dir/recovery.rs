@@ -1,7 +1,7 @@
 //! Recovery: builds a tree and an open log from the data directories.
 //!
 //! 1. Check that the directories, which the caller has locked, belong together (`dir_check`).
-//! 2. Read the register with the epochs and the generation (`epochs`).
+//! 2. Read the register with the epochs and the generation (`epochs`), and assess the server's standing (`findings`).
 //! 3. Remove the leftovers of other generations.
 //! 4. Load the newest readable snapshot (`load`) and replay the log after it (`replay`). A second thread reads ahead
 //!    for both (`read_ahead`).
@@ -10,21 +10,22 @@
 //! Recovery runs on the log role's executor, because the files that it opens belong to that executor.
 //!
 //! Invariant: the result contains every transaction that was ever acknowledged. Only the generation named by the
-//! register is read. The exception is a member that *heals* (`damage`): its files are damaged or repaired, or it has
-//! run standalone (`standalone_run`), so it starts with an empty state and fetches the state from a leader.
+//! register is read. The exception is a member whose standing is damaged. It starts with an empty state, and *heals* by
+//! fetching the state from a leader.
 
 pub(crate) mod advice;
 pub(crate) mod continuity;
 pub(crate) mod copy;
-pub(crate) mod damage;
 pub mod data_paths;
 pub(crate) mod dir_check;
 pub(crate) mod epochs;
+pub(crate) mod findings;
 pub(crate) mod foreign;
 pub mod generation;
 pub(crate) mod identity;
 pub mod import_source;
 pub mod load;
+pub mod load_error;
 pub mod read_ahead;
 pub mod repair;
 pub(crate) mod replay;
@@ -40,20 +41,23 @@ use config::{Config, LogStrategy};
 use ids::{SessionId, Xid, Zxid};
 use process::error::RunError;
 use storage::segment::Format;
-use storage::{DirLock, Disk, OpenError, OsDisk, Strategy};
+use storage::{DirLock, Disk, OsDisk, Strategy};
 use tree::effects::Effects;
 use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 use zab::outbox::Epochs;
+use zab::standing::{Damage, Refusal, Standing, assess};
 
 use crate::host::{Host, OsHost};
 use crate::member_store::MemberStore;
 use advice::DirAdvice;
 use data_paths::DataPaths;
-use dir_check::{DirCheck, DirMismatch, ShortLog};
+use dir_check::{DirCheck, ShortLog};
+use findings::Findings;
 pub use foreign::{guard_export, refuse_foreign_data, refuse_stale_data};
 use generation::{RecoveryStats, StoreOptions};
 use identity::{Identity, IdentityFile};
+use load_error::LoadError;
 pub use zookeeper_files::fuzz_zookeeper_files;
 
 /// Locks the directories against other servers until the returned locks are dropped.
@@ -97,44 +101,11 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     import_source::refuse_later_writes(config)?;
     let disk = OsDisk::new();
     let checked = dir_check::check(&disk, config, &paths).await?;
-    let Some(mismatch) = mismatch_at_start(&disk, config, &checked).await else {
-        return Ok(());
-    };
+    let findings = Findings::gather(&disk, config, &checked).await?;
     let paths = &checked.paths;
-    if is_healable(&disk, &mismatch, paths) && damage::can_heal(&disk, config, paths) {
-        return Ok(());
-    }
-    Err(DirAdvice { config, paths }.refuse(&mismatch))
-}
-
-/// Returns why a server must not start with the state in its directories, if there is a reason.
-async fn mismatch_at_start<D: Disk>(disk: &D, config: &Config, checked: &DirCheck<D>) -> Option<DirMismatch> {
-    let paths = &checked.paths;
-    if let Some(mismatch) = &checked.mismatch
-        && !is_healable(disk, mismatch, paths)
-    {
-        return Some(mismatch.clone());
-    }
-    let known = checked.identity_file.identity.as_ref();
-    if standalone_run::has_own_writes(disk, config, paths, known).await {
-        return Some(DirMismatch::RanStandalone);
-    }
-    let is_repaired_member =
-        config.membership.is_some() && known.is_some_and(|known| known.awaits_healing(paths.generation));
-    // Like a standalone server, an only voter has no better copy to wait for.
-    if checked.mismatch.is_none() && is_repaired_member && !damage::is_quorum_alone(disk, config, paths) {
-        return Some(DirMismatch::Repaired);
-    }
-    checked.mismatch.clone()
-}
-
-/// Returns whether a leader's state resolves `mismatch`.
-fn is_healable(disk: &impl Disk, mismatch: &DirMismatch, paths: &DataPaths) -> bool {
-    match mismatch {
-        // If the directory is missing too, the likely cause is a disk that is not mounted.
-        DirMismatch::LogGone => disk.is_dir(&paths.log()),
-        DirMismatch::RanStandalone | DirMismatch::Repaired => true,
-        _ => false,
+    match assess(findings.evidence) {
+        Ok(_standing) => Ok(()),
+        Err(refusal) => Err(findings.refuse(refusal, DirAdvice { config, paths })),
     }
 }
 
@@ -171,12 +142,17 @@ impl WriteMode {
     }
 }
 
+/// A store, the tree that it has loaded, and what that has cost.
+type Opened<D> = (MemberStore<D>, Tree, RecoveryStats);
+
 /// The state recovered from disk.
 pub struct Recovery<D: Disk = OsDisk> {
     /// The tree, including every acknowledged transaction. It is empty if the store is damaged.
     pub tree: Tree,
     /// The saved epochs.
     pub epochs: Epochs,
+    /// How far the member's memory can be trusted.
+    pub standing: Standing,
     /// The store that owns the log and the epochs from now on.
     pub store: MemberStore<D>,
     /// How long recovery took, and how much it read.
@@ -187,10 +163,11 @@ impl<D: Disk> Recovery<D>
 where
     D::Map: Send,
 {
-    fn new(store: MemberStore<D>, tree: Tree, cost: RecoveryStats) -> Recovery<D> {
+    fn new((store, tree, cost): Opened<D>, standing: Standing) -> Recovery<D> {
         Recovery {
             tree,
             epochs: store.epochs(),
+            standing,
             store,
             cost,
         }
@@ -231,60 +208,38 @@ async fn recover_with<H: Host>(
 ) -> Result<Recovery<H::Disk>, RunError> {
     let disk = H::disk();
     let checked = dir_check::check(&disk, config, paths).await?;
-    let mismatch = mismatch_at_start(&disk, config, &checked).await;
-    let DirCheck {
-        paths,
-        mut identity_file,
-        is_new,
-        ..
-    } = checked;
-    let advice = DirAdvice { config, paths: &paths };
-    let may_heal = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
-
-    if let Some(mismatch) = mismatch {
-        let heals = may_heal && is_healable(&disk, &mismatch, &paths);
-        if !heals {
-            return Err(advice.refuse(&mismatch));
-        }
-        let damage = match mismatch {
-            DirMismatch::RanStandalone => {
-                standalone_run::keep_files(&disk, &paths).await?;
-                damage::describe_standalone_run(&paths)
-            }
-            DirMismatch::Repaired => damage::REPAIRED.to_owned(),
-            _ => format!("{} has no log segment", paths.log().display()),
-        };
-        return start_empty::<H>(advice, identity_file, mode, &damage).await;
-    }
-
-    if is_new {
+    let mut findings = Findings::gather(&disk, config, &checked).await?;
+    let mut identity_file = checked.identity_file;
+    let paths = &checked.paths;
+    let advice = DirAdvice { config, paths };
+    if checked.is_new {
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
         identity_file.save(&disk, Identity::default()).await?;
     }
 
-    let is_standalone = config.membership.is_none();
-    if is_standalone {
-        short_copy::accept(&disk, &paths, &mut identity_file).await?;
-    } else if let Some(short_log) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
-        if !may_heal {
-            return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
+    // Loading can find more damage, so the second round never loads.
+    loop {
+        let standing = match assess(findings.evidence) {
+            Ok(Standing::Damaged(damage)) if on_damage == OnDamage::Heal => {
+                return start_empty::<H>(advice, identity_file, mode, damage, &findings).await;
+            }
+            Ok(Standing::Damaged(damage)) => return Err(findings.refuse(Refusal::CannotHeal(damage), advice)),
+            Ok(standing) => standing,
+            Err(refusal) => return Err(findings.refuse(refusal, advice)),
+        };
+
+        // Give the log its own disk handle. A handle reports no free space while one of its writes is waiting for space.
+        // With a shared handle, the log would therefore reject writes while a write of the identity file waits.
+        match open::<H>(&H::disk(), advice, &mut identity_file, mode).await {
+            Ok((store, mut tree, cost)) => {
+                check_and_record::<H>(&disk, advice, identity_file, &store, &mut tree).await?;
+                // The data of a standalone server gets its epochs only now.
+                let standing = standing.after_saving(store.epochs(), false);
+                return Ok(Recovery::new((store, tree, cost), standing));
+            }
+            Err(error) => findings.add_load_error(error)?,
         }
-        let damage = damage::describe_short_log(&paths, short_log);
-        return start_empty::<H>(advice, identity_file, mode, &damage).await;
     }
-
-    // Give the log its own disk handle. A handle reports no free space while one of its writes is waiting for space.
-    // With a shared handle, the log would therefore reject writes while a write of the identity file waits.
-    let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, mode).await {
-        Ok(opened) => opened,
-        Err(error) => match damage::describe(&error) {
-            Some(damage) if may_heal => return start_empty::<H>(advice, identity_file, mode, &damage).await,
-            _ => return Err(with_repair_advice(error, advice)),
-        },
-    };
-
-    check_and_record::<H>(&disk, advice, identity_file, &store, &mut tree).await?;
-    Ok(Recovery::new(store, tree, cost))
 }
 
 /// Checks the loaded state against the identity and the configuration, and records what the next start must find.
@@ -319,7 +274,7 @@ async fn prepare_standalone(
     let last = tree.last_zxid();
     let recorded = known.reached_as_standalone();
     if last < recorded {
-        return Err(advice.refuse(&DirMismatch::OldLog(ShortLog { last, recorded })));
+        return Err(advice.refuse_short_log(ShortLog { last, recorded }));
     }
     if last < known.skip_to {
         skip_to(store, tree, known.skip_to).await?;
@@ -377,14 +332,18 @@ async fn record_identity<D: Disk>(
 /// A log that ends before the newest snapshot has lost transactions, and is normally an error. The exception is a file
 /// copy of a standalone server, which starts from that snapshot. A member's copy must not do so: it would vote without
 /// writes that it has acknowledged, and could erase them from its ensemble.
-pub(crate) async fn open<H: Host>(
+async fn open<H: Host>(
     disk: &H::Disk,
     advice: DirAdvice<'_>,
     identity_file: &mut IdentityFile<H::Disk>,
     mode: WriteMode,
-) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
+) -> Result<Opened<H::Disk>, LoadError> {
+    if advice.config.membership.is_none() {
+        short_copy::accept(disk, advice.paths, identity_file).await?;
+    }
     let opened = open_unchanged::<H>(disk, advice, identity_file, mode).await;
-    let is_short_copy = opened.as_ref().is_err_and(ends_before_snapshot) && stamp::is_copied(disk, advice.paths);
+    let is_short_copy =
+        opened.as_ref().is_err_and(LoadError::ends_before_snapshot) && stamp::is_copied(disk, advice.paths);
     if !is_short_copy {
         return opened;
     }
@@ -394,7 +353,7 @@ pub(crate) async fn open<H: Host>(
         .as_ref()
         .is_some_and(|identity| identity.member.is_some());
     if was_member || advice.config.membership.is_some() {
-        return Err(RunError::Recovery(advice.on_short_member_copy().into()));
+        return Err(RunError::Recovery(advice.on_short_member_copy().into()).into());
     }
 
     if repair::snapshot_of_copy(disk, advice, identity_file).await?.is_none() {
@@ -415,10 +374,15 @@ async fn start_empty<H: Host>(
     advice: DirAdvice<'_>,
     mut identity_file: IdentityFile<H::Disk>,
     mode: WriteMode,
-    damage: &str,
+    damage: Damage,
+    findings: &Findings,
 ) -> Result<Recovery<H::Disk>, RunError> {
+    if damage == Damage::RanStandalone {
+        standalone_run::keep_files(&H::disk(), advice.paths).await?;
+    }
+    let cause = findings.describe(damage, advice.paths);
     tracing::error!(
-        "this member's data is damaged: {damage}. It fetches the state from a leader that the other members elect, and \
+        "this member's data is damaged: {cause}. It fetches the state from a leader that the other members elect, and \
          does not vote or serve until then"
     );
     // The store reads the actual generation from the register.
@@ -430,7 +394,7 @@ async fn start_empty<H: Host>(
         identity.member = advice.config.membership.as_ref().map(|membership| membership.my_id);
     }
     store.keep_identity(identity_file);
-    Ok(Recovery::new(store, tree, cost))
+    Ok(Recovery::new((store, tree, cost), Standing::Damaged(damage)))
 }
 
 /// Loads the state and opens its log, without any repair.
@@ -439,7 +403,7 @@ pub(crate) async fn open_unchanged<H: Host>(
     advice: DirAdvice<'_>,
     identity_file: &IdentityFile<H::Disk>,
     mode: WriteMode,
-) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
+) -> Result<Opened<H::Disk>, LoadError> {
     let mut options = store_options::<H>(advice.config, mode);
     // A missing log is normally an error if there is a snapshot. Allow a new log only if the identity records none,
     // which means that there never was one, or that an operator has accepted its loss.
@@ -460,12 +424,6 @@ fn store_options<H: Host>(config: &Config, mode: WriteMode) -> StoreOptions {
         short_log_bytes: limits.short_log_bytes,
         ..options
     }
-}
-
-/// Returns whether recovery failed because the log ends before the newest snapshot.
-pub(crate) fn ends_before_snapshot(error: &RunError) -> bool {
-    let RunError::Recovery(cause) = error else { return false };
-    cause.downcast_ref().is_some_and(OpenError::ends_before_snapshot)
 }
 
 /// Skips the zxids up to `zxid` by logging a no-op transaction with that zxid.
@@ -495,20 +453,6 @@ pub(crate) async fn skip_to(store: &MemberStore<impl Disk>, tree: &mut Tree, zxi
     tree.apply(&txn, &mut Effects::without_changes());
     tracing::info!(%zxid, "after a restore or repair, zxids continue in an unused range");
     Ok(())
-}
-
-/// Adds the repair command to an error if the log can be repaired.
-pub(crate) fn with_repair_advice(error: RunError, advice: DirAdvice<'_>) -> RunError {
-    let RunError::Recovery(cause) = error else { return error };
-    let is_repairable = matches!(
-        cause.downcast_ref::<OpenError>(),
-        Some(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. })
-    );
-    if is_repairable {
-        RunError::Recovery(format!("{cause}. {}", advice.on_damage()).into())
-    } else {
-        RunError::Recovery(cause)
-    }
 }
 
 /// Converts the configured log strategy to the storage strategy.

@@ -58,7 +58,7 @@ use tree::code::Code;
 use tree::password::PasswordKind;
 use tree::tree::Tree;
 use tuning::{Plan, Role};
-use zab::outbox::Epochs;
+use zab::standing::Standing;
 
 use crate::frontend::four_letter::TRACE_MASK_DEFAULT;
 use crate::link::LinkSettings;
@@ -242,17 +242,19 @@ impl<H: Host> ExecutorState<H> {
         let recovered = recovery::recover_or_heal::<H>(config, &self.paths, mode).await?;
         let Recovery {
             mut tree,
-            epochs,
+            standing,
             store,
             cost,
+            ..
         } = recovered;
         if let Some(on_recovered) = self.context.on_recovered {
             on_recovered(config, tree.last_zxid())?;
         }
-        let epochs = founder::take_marker(&disk, config, &store, epochs).await?;
+        let standing = founder::take_marker(&disk, config, &store, standing).await?;
 
-        let member = self.recover_member(&disk, &store, &mut tree, epochs, cost).await?;
-        monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, member.is_damaged));
+        let member = self.recover_member(&disk, &store, &mut tree, standing, cost).await?;
+        let generation = store.paths().generation;
+        monitor::notify(|monitor| monitor.on_loaded(&tree, member.epochs, generation, standing.is_damaged()));
 
         let record_len_max = store.log().log().options().record_len_max;
         let tree = Arc::new(tree);
@@ -281,7 +283,7 @@ impl<H: Host> ExecutorState<H> {
         disk: &H::Disk,
         store: &MemberStore<H::Disk>,
         tree: &mut Tree,
-        epochs: Epochs,
+        standing: Standing,
         cost: RecoveryStats,
     ) -> Result<RecoveredMember, RunError> {
         let config = &self.context.config;
@@ -299,9 +301,8 @@ impl<H: Host> ExecutorState<H> {
             store.remove_members().await?;
         }
 
-        let is_damaged = store.is_damaged();
         let mut replaced = member_list::ReplacedVersions::default();
-        if is_damaged {
+        if standing.is_damaged() {
             self.context.shared.observations.set_damaged(true);
             // Damaged data does not show which member lists it held, so an operator's edit of the list cannot be
             // recorded now. A later start records it.
@@ -318,10 +319,10 @@ impl<H: Host> ExecutorState<H> {
         }
 
         Ok(RecoveredMember {
-            epochs,
+            epochs: store.epochs(),
             committed,
             replaced,
-            is_damaged,
+            standing,
         })
     }
 

@@ -73,7 +73,7 @@ impl Report {
         match notification.holds {
             // The member is a survivor that was recovered and has not led yet.
             HeldData::DataOf(id) if id.is_recovery_seed() => Report::Recovered,
-            HeldData::DataOf(id) if notification.holds.is_foreign_to(own_data) => {
+            HeldData::DataOf(id) if matches!(own_data, HeldData::DataOf(own) if own != id) => {
                 // A recovered ensemble that is not ahead cannot have continued the survivor's history.
                 if id.is_recovered() && is_ahead {
                     Report::Recovered

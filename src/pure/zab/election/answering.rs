@@ -10,6 +10,7 @@ use ids::{Millis, Sid};
 
 use super::{Election, ElectionAction};
 use crate::config::EnsembleConfig;
+use crate::standing::{Lineage, Relation, relate};
 use crate::vote::{Notification, PeerState, QUERY_EPOCH};
 
 /// The maximum number of replies to non-voters per second. Without it, two servers that each consider the other a
@@ -96,9 +97,14 @@ impl Election {
         }
     }
 
-    /// Returns whether the sender has another ensemble's data, or other data than this server was just restored to.
+    /// Returns what the sender's data is to this server's.
+    pub fn relation_to(&self, notification: &Notification) -> Relation {
+        relate(Lineage::of_member(self.epochs), Lineage::of_sender(notification))
+    }
+
+    /// Returns whether this server and the sender must not count each other's votes.
     pub fn is_foreign(&self, notification: &Notification) -> bool {
-        self.epochs.is_unrelated_to(notification) || self.holds.is_foreign_to(notification.holds)
+        !self.relation_to(notification).may_share_votes()
     }
 
     /// Returns the sender's configuration, if this server may adopt it and has not reported its version yet.
@@ -106,17 +112,8 @@ impl Election {
         if self.state != PeerState::Looking || !self.settings.takes_newer_config {
             return None;
         }
-        // Never adopt another ensemble's member list. A member that was just restored compares only the seeds
-        // (`restored`), not the full ids. It needs the list of the members that were restored earlier, and their id is
-        // already derived from the seed, and so differs from its own.
-        let is_just_restored = self.epochs.seed().is_some();
-        let is_other_ensemble = if is_just_restored {
-            self.epochs.is_unrelated_to(notification)
-        } else {
-            self.is_foreign(notification)
-        };
         let text = notification.config.as_ref()?;
-        if is_other_ensemble || *text == self.config_text {
+        if !self.relation_to(notification).may_adopt() || *text == self.config_text {
             return None;
         }
 

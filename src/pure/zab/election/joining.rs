@@ -15,6 +15,7 @@ use probe::Probe;
 
 use super::Election;
 use crate::origin::HeldData;
+use crate::standing::Relation;
 use crate::vote::{CountedVote, Notification, PeerState, Vote};
 
 impl Election {
@@ -61,7 +62,7 @@ impl Election {
     fn shares_data_with(&self, from: Sid, notification: &Notification) -> bool {
         let is_same_ensemble = match (self.holds, notification.holds) {
             (HeldData::Nothing, _) | (_, HeldData::Nothing) => false,
-            (HeldData::DataOf(ours), HeldData::DataOf(theirs)) => ours == theirs,
+            (HeldData::DataOf(_), HeldData::DataOf(_)) => self.relation_to(notification) == Relation::Same,
             // At least one ensemble id is unknown, so the member lists must be equal instead.
             _ => notification.config.as_ref() == Some(&self.config_text),
         };

@@ -6,9 +6,12 @@
 
 use alloc::vec::Vec;
 
-use ids::{Millis, Sid};
+use ids::{Epoch, Millis, Sid};
 
 use super::{Election, ElectionAction};
+use crate::origin::{DataOrigin, EnsembleId, HeldData};
+use crate::restored::predates_restore;
+use crate::standing::{Occasion, Standing};
 use crate::vote::{Notification, Vote};
 
 impl Election {
@@ -35,7 +38,7 @@ impl Election {
     ) {
         let had_rivals = self.rival_survivors().is_some();
         self.survivors.remove(&from);
-        if let Some(seed) = self.epochs.electable_seed(from, notification)
+        if let Some(seed) = self.electable_seed(from, notification)
             && self.electorate.is_voter(from)
         {
             self.survivors.insert(from, seed);
@@ -43,6 +46,26 @@ impl Election {
         let has_rivals = self.rival_survivors().is_some();
         if has_rivals != had_rivals {
             self.restart_if_running(now, out);
+        }
+    }
+
+    /// Returns the seed of the recovery that `from` belongs to, if this member is empty and would count for `from`.
+    fn electable_seed(&self, from: Sid, notification: &Notification) -> Option<EnsembleId> {
+        match (self.standing, notification.holds) {
+            (Standing::Blank | Standing::Pledged(_), HeldData::DataOf(id)) => {
+                let occasion = Occasion {
+                    leader: DataOrigin::Decided(id),
+                    ..Occasion::default()
+                };
+                id.seed().filter(|_| self.standing.counts(occasion))
+            }
+            // A member does not report its id while that is tentative, so only the epoch of its own history shows that
+            // it has begun a term since the recovery. Its id is compared before a promise counts.
+            (Standing::Pledged(seed), HeldData::Data) if notification.vote.is_for(from) => {
+                let epoch = Epoch::new(u32::try_from(notification.vote.epoch).ok()?);
+                (!predates_restore(epoch, self.epochs.accepted)).then_some(seed)
+            }
+            _ => None,
         }
     }
 }

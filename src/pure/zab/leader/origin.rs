@@ -16,7 +16,7 @@ use crate::electorate::Electorate;
 use crate::message::{Hello, LinkId, Packet};
 use crate::origin::{DataOrigin, EnsembleId};
 use crate::outbox::{Action, CloseReason, Epochs, Outbox, ZabEvent};
-use crate::restored::has_old_data;
+use crate::standing::{Lineage, Relation, relate};
 
 /// Beyond this many recorded origins, those of learners that have disconnected are forgotten.
 const ORIGINS_MAX: usize = 2 * LEARNERS_MAX;
@@ -80,7 +80,8 @@ impl Origins {
     ) -> bool {
         let Some(origin) = hello.origin else {
             // The learner stores no ensemble id, so only its epoch can show that its data predates a restore.
-            let is_old = has_old_data(hello.accepted_epoch, self.ours, epoch);
+            let theirs = Lineage::new(DataOrigin::Unknown, hello.accepted_epoch);
+            let is_old = relate(Lineage::of_leader(self.ours, epoch), theirs) == Relation::BeforeOurRestore;
             if is_old {
                 self.exclude(link, hello.sid, electorate, out);
             }
@@ -119,10 +120,8 @@ impl Origins {
     /// Returns whether `origin` is a decided id of another ensemble. The seed from which this ensemble's id was derived
     /// counts as this ensemble's.
     fn is_other_ensemble(&self, origin: DataOrigin) -> bool {
-        match (origin.decided(), self.ours.id()) {
-            (Some(theirs), Some(ours)) => theirs != ours && Some(theirs) != ours.seed(),
-            _ => false,
-        }
+        let ours = Lineage::of_leader(self.ours, Epoch::default());
+        !relate(Lineage::new(origin, Epoch::default()), ours).may_adopt()
     }
 
     /// Records where a learner's data comes from.

@@ -15,9 +15,8 @@ impl Learner {
     /// Handles LEADERINFO: promises `epoch`, unless this member has promised a later one.
     pub(super) fn on_epoch(&mut self, history: &History, epochs: Epochs, epoch: Epoch, out: &mut Outbox) {
         self.epoch = epoch;
-        self.is_just_restored = epochs.seed().is_some();
-        let has_stopped = self.stop_if_restore_mismatch(epochs, out);
-        if has_stopped {
+        let has_left = self.leave_if_other_ensemble(epochs, out);
+        if has_left {
             return;
         }
         if epoch < epochs.accepted {
@@ -43,7 +42,8 @@ impl Learner {
     fn promise(&mut self, history: &History, current_epoch: Option<Epoch>, out: &mut Outbox) {
         self.stage = LearnerStage::Promised;
 
-        let can_count = !self.abstains && current_epoch.is_some();
+        let abstains = !self.standing.counts(self.occasion);
+        let can_count = !abstains && current_epoch.is_some();
         let (last, current_epoch) = if self.wants_snapshot && can_count && self.leader_is_ringkeeper {
             // The usual request for a snapshot omits the epoch, and so is not counted as a promise. The quorum may need
             // this promise, so this member instead reports that its log ends at the start of the next epoch. The leader
@@ -54,11 +54,11 @@ impl Learner {
         } else if self.wants_snapshot {
             // Zxid 0 without an epoch is the request for a snapshot.
             (Zxid::ZERO, None)
-        } else if self.abstains && history.last() == Zxid::ZERO {
+        } else if abstains && history.last() == Zxid::ZERO {
             // An empty member abstains by sending the zxid -1, which the leader does not count. It cannot abstain by
             // omitting the epoch, because zxid 0 without an epoch is the request for a snapshot.
             (Zxid::from_wire(ABSTAINING), current_epoch)
-        } else if self.abstains {
+        } else if abstains {
             // The leader does not count a promise without an epoch.
             (history.last(), None)
         } else {
@@ -75,7 +75,7 @@ impl Learner {
             Packet::Diff { last } | Packet::Snap { last } => last > history.last(),
             _ => false,
         };
-        if self.is_just_restored && extends_history {
+        if self.standing.is_seed() && extends_history {
             out.push(Action::LogEvent(ZabEvent::AdvancesRestoredState {
                 leader: self.leader,
             }));

@@ -1,6 +1,6 @@
 //! Decides how a member takes part in an election. It combines four sets of rules:
 //!
-//! - `newcomer`: an empty or damaged member abstains.
+//! - `standing`: a member that does not count abstains.
 //! - `founding`: an empty member that votes first waits for the other voters.
 //! - `yielding`: a member whose term has failed votes only for others.
 //! - `minority`: a member that hears no quorum also votes only for others.
@@ -14,18 +14,17 @@ use super::founding::Founding;
 use super::local_state::LocalState;
 use super::member::Member;
 use super::minority::Minority;
-use super::newcomer::{Abstention, Newcomer};
 use super::unanswered::Unanswered;
 use super::yielding::{FailureCause, Yielding};
 use crate::election::{Candidacy, Election};
 use crate::outbox::Outbox;
 use crate::settings::ZabLimits;
+use crate::standing::{Occasion, Standing};
 use crate::vote::{Notification, PeerState};
 
 /// What this member remembers from one election to the next.
 #[derive(Debug)]
 pub(super) struct Candidate {
-    newcomer: Newcomer,
     founding: Founding,
     yielding: Yielding,
     minority: Minority,
@@ -36,8 +35,7 @@ impl Candidate {
     /// Creates the state of a member that has heard no other. With `may_start_empty`, it may vote without data.
     pub(crate) fn new(may_start_empty: bool) -> Candidate {
         Candidate {
-            newcomer: Newcomer::new(may_start_empty),
-            founding: Founding::default(),
+            founding: Founding::new(may_start_empty),
             yielding: Yielding::default(),
             minority: Minority::default(),
             unanswered: Unanswered::default(),
@@ -74,19 +72,17 @@ impl Candidate {
         }
     }
 
-    /// Returns why this member abstains from elections, if it does.
-    pub(crate) fn abstention(&self, local: &LocalState) -> Option<Abstention> {
-        self.newcomer.abstention(local)
+    /// Returns what this member knows about the next term before it has heard the leader.
+    pub(crate) fn occasion(&self) -> Occasion {
+        Occasion {
+            may_found: self.founding.may_found(),
+            ..Occasion::default()
+        }
     }
 
-    /// Returns whether neither the vote nor the promise of this member may count.
+    /// Returns whether this member starts an election without a vote.
     pub(crate) fn abstains(&self, local: &LocalState) -> bool {
-        self.abstention(local).is_some()
-    }
-
-    /// Records that `holder` has data, which makes an empty member abstain.
-    pub(crate) fn note_data_holder(&mut self, holder: Sid) {
-        self.newcomer.note_data_holder(holder);
+        !local.standing().counts(self.occasion())
     }
 
     /// Returns what the other voters have reported about their data.
@@ -209,7 +205,7 @@ impl Candidate {
     }
 
     fn votes_while_empty(&self, local: &LocalState) -> bool {
-        local.is_new() && !self.abstains(local)
+        local.standing() == Standing::Blank && !self.abstains(local)
     }
 
     /// Returns whether this member may yield after a failed term.

@@ -1,7 +1,8 @@
 //! Rules for a quorum that includes empty members, which cannot know what the absent voters have.
 //!
-//! An empty member completes an election only after every other voter has answered. A voter with data thus makes it
-//! abstain (`newcomer`), however long that voter is away.
+//! Notifications report whether their sender has data. A blank member completes an election only after every other voter
+//! has answered, and abstains once it knows of data, however long that member is away. ZooKeeper members do not report
+//! their data, so with them a blank member votes as it does in ZooKeeper.
 //!
 //! With `ringkeeper.bootstrapNeedsAll=false`, the member stops waiting after a grace period. The period starts when this
 //! member and the voters that have answered are a quorum, so time spent alone is not counted. A refused connection does
@@ -53,6 +54,10 @@ enum Grace {
 /// What this member has heard from the other voters since it started.
 #[derive(Debug, Default)]
 pub(super) struct Founding {
+    /// Whether this member may start empty if no other has data.
+    may_start_empty: bool,
+    /// The first member known to have data. It is kept if that member disconnects, because its data still exists.
+    data_holder: Option<Sid>,
     answers: BTreeMap<Sid, Answer>,
     grace: Grace,
     /// The last epoch in which this member has served.
@@ -60,8 +65,29 @@ pub(super) struct Founding {
 }
 
 impl Founding {
+    /// Creates the state of a member that has heard no other.
+    pub(crate) fn new(may_start_empty: bool) -> Founding {
+        Founding {
+            may_start_empty,
+            ..Founding::default()
+        }
+    }
+
+    /// Returns whether this member may start an ensemble without data, and knows of no member that has any.
+    pub(crate) fn may_found(&self) -> bool {
+        self.may_start_empty && self.data_holder.is_none()
+    }
+
+    /// Returns the first member that has reported data.
+    pub(crate) fn data_holder(&self) -> Option<Sid> {
+        self.data_holder
+    }
+
     /// Records that a voter has answered. Other senders, and members that are no longer voters, are forgotten.
     pub(crate) fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
+        if notification.holds != HeldData::Nothing && member.is_other_member(from) {
+            self.data_holder.get_or_insert(from);
+        }
         let answer = match notification.holds {
             _ if !notification.is_ringkeeper => Answer::Unreported,
             HeldData::Nothing => Answer::Empty,

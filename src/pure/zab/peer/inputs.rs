@@ -10,16 +10,15 @@ use ids::{Epoch, Millis, Sid, Zxid};
 use probe::Probe;
 
 use super::Peer;
-use super::foreign_data::restored_late;
 use super::joining::JoinCheck;
 use super::mode::PeerMode;
 use crate::config::EnsembleConfig;
 use crate::election::ElectionAction;
 use crate::leader::{Priority, ProgressSource, StepAside};
 use crate::message::{Hello, LinkId, Packet};
-use crate::origin::HeldData;
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
 use crate::restored::RECOVERY_EPOCH_GAP;
+use crate::standing::{Damage, Standing};
 use crate::sync::LogLookup;
 use crate::vote::{Notification, PeerState};
 
@@ -241,12 +240,6 @@ impl Peer {
         }
     }
 
-    /// Records, before the first input, that the stored state is unreadable.
-    pub fn start_damaged(&mut self) {
-        self.local.mark_damaged();
-        self.election.set_holds(self.local.holds());
-    }
-
     /// Records that the state in memory is corrupt. The next input ends the term, if there is one, and the state is
     /// reloaded before the following election.
     ///
@@ -258,9 +251,8 @@ impl Peer {
 
     /// Called when this member's state has turned out to be damaged. Ends its term, or withdraws its vote.
     pub fn on_damage(&mut self, now: Millis, out: &mut Outbox) {
-        self.local.mark_damaged();
+        self.local.demote(Standing::Damaged(Damage::Diverged));
         self.mode.forget_successor();
-        self.warnings.restart_abstention_timer();
 
         let reason = "this member's data is damaged";
         match &self.mode {
@@ -430,10 +422,7 @@ impl Peer {
 impl Peer {
     /// Handles a notification from the election port.
     pub fn on_notification(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
-        self.foreign_data
-            .on_notification(from, notification, &self.member, &self.local, out);
-        self.note_held_data(from, notification.holds, now, out);
-        self.candidate.note_answer(from, notification, &self.member);
+        self.note_held_data(from, notification, now, out);
         self.candidate.note_heard(from, &self.member, now);
 
         // End the term first, so that the notification is counted in the next election.
@@ -487,22 +476,12 @@ impl Peer {
     }
 
     /// Handles another member's report about its data.
-    fn note_held_data(&mut self, from: Sid, theirs: HeldData, now: Millis, out: &mut Outbox) {
-        if theirs == HeldData::Nothing || !self.member.is_other_member(from) {
-            return;
-        }
-
-        let ours = self.local.holds();
-        if let Some(late) = restored_late(self.me(), ours, from, theirs) {
-            if self.member.votes() && self.member.is_other_voter(from) {
-                self.warnings.on_restored_late(late, now);
-            }
-        } else if theirs.is_foreign_to(ours) {
-            self.foreign_data.report(from, out);
-        }
+    fn note_held_data(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
+        let relation = self.election.relation_to(notification);
+        self.foreign_data.on_notification(from, relation, &self.member, out);
 
         let was_abstaining = self.candidate.abstains(&self.local);
-        self.candidate.note_data_holder(from);
+        self.candidate.note_answer(from, notification, &self.member);
         if !was_abstaining && self.candidate.abstains(&self.local) {
             Probe::EmptyMemberStartsAbstaining.reach();
             self.start_abstaining(now, out);
@@ -518,7 +497,7 @@ impl Peer {
                 out.push(Action::LogEvent(ZabEvent::Resigns { reason }));
                 self.end_term(None, out);
             }
-            PeerMode::Learning { learner, .. } => learner.abstain(),
+            PeerMode::Learning { learner, .. } => learner.on_data_elsewhere(),
             PeerMode::Leading { .. } | PeerMode::Settling(_) => {}
         }
     }
@@ -576,19 +555,6 @@ impl Peer {
 
         self.local.history_mut().on_tick(now);
         self.early_learners.close_expired(now, out);
-        self.warn_if_leaderless(now, out);
         self.after_input(now, out);
-    }
-
-    /// Reports why there is no leader, if the cause may be a member that has no data, is damaged, was restored late, or
-    /// was recovered in addition to another.
-    fn warn_if_leaderless(&mut self, now: Millis, out: &mut Outbox) {
-        self.warnings.note_rivals(self.election.rival_survivors(), now);
-        if self.is_looking() {
-            let abstention = self.candidate.abstention(&self.local);
-            self.warnings.on_tick_while_looking(abstention, now, out);
-        } else {
-            self.warnings.on_tick_outside_election(now);
-        }
     }
 }

@@ -1,27 +1,19 @@
-//! A member's own data: its epochs and history, whether they are usable, and the disk operation in progress.
+//! A member's own data: its epochs, history and standing, and the disk operation in progress.
 //!
 //! Invariant: at most one operation other than an append is in progress. A leader saves its epochs once per phase, and
 //! leaves the phase only when that is done. A learner takes no packets while it waits for an operation, except for the
 //! save of a decided ensemble id, which is the last of its term. Between terms, neither a reload nor an election starts
 //! before the disk is idle.
-//!
-//! # Damage
-//!
-//! A member's state is damaged if it is unreadable, or differs from a quorum's. The member keeps its epochs, abstains
-//! from elections, and asks the leader for a snapshot. It is an ordinary member again once it has adopted that
-//! snapshot.
-//!
-//! Invariant: neither the vote nor the promise of a damaged member is counted. Its leader therefore has the promises of
-//! a quorum without it, and so has every transaction that was committed, also those that this member has lost.
 
 use ids::Zxid;
 use probe::Probe;
 
 use crate::election::Candidacy;
 use crate::history::History;
-use crate::origin::{DataOrigin, HeldData};
+use crate::origin::HeldData;
 use crate::outbox::{Action, Epochs, Outbox, ZabEvent};
 use crate::restored;
+use crate::standing::Standing;
 
 /// A disk operation other than an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +35,7 @@ pub(super) struct LocalState {
     epochs: Epochs,
     history: History,
     in_progress: Option<DiskOperation>,
-    is_damaged: bool,
+    standing: Standing,
     /// The in-memory state is corrupt, or comes from a snapshot that was not adopted.
     must_reload: bool,
     /// Whether the next term as a learner must request a snapshot, because the last term could not truncate the log.
@@ -53,12 +45,12 @@ pub(super) struct LocalState {
 
 impl LocalState {
     /// Creates the state of a member that has recovered `epochs` and `history` from an idle disk.
-    pub(crate) fn new(epochs: Epochs, history: History) -> LocalState {
+    pub(crate) fn new(standing: Standing, epochs: Epochs, history: History) -> LocalState {
         LocalState {
             epochs,
             history,
             in_progress: None,
-            is_damaged: false,
+            standing,
             must_reload: false,
             wants_snapshot: false,
         }
@@ -83,40 +75,30 @@ impl LocalState {
     pub(crate) fn holds(&self) -> HeldData {
         match self.epochs.holds(self.history.last()) {
             // A damaged member reports data, so that empty members do not create a new ensemble.
-            HeldData::Nothing if self.is_damaged => HeldData::Data,
+            HeldData::Nothing if self.standing.is_damaged() => HeldData::Data,
             held => held,
         }
     }
 
-    /// Returns whether this member has no saved state and is not a founder.
-    pub(crate) fn is_new(&self) -> bool {
-        self.epochs.are_blank() && self.epochs.origin != DataOrigin::Founder
+    /// Returns how far this member's memory can be trusted.
+    pub(crate) fn standing(&self) -> Standing {
+        self.standing
     }
 
-    /// Returns whether this member was restored, and has not synchronised with a leader since.
-    pub(crate) fn is_just_restored(&self) -> bool {
-        self.epochs.seed().is_some()
+    /// Records what this member has found out about its state while it runs.
+    pub(crate) fn demote(&mut self, standing: Standing) {
+        self.standing = standing;
     }
 
     /// Returns the history with which this member votes, unless it abstains.
     pub(crate) fn candidacy(&self) -> Candidacy {
-        if self.is_just_restored() {
+        if self.standing.is_seed() {
             return restored::CANDIDACY;
         }
         Candidacy {
             last: Some(self.history.last()),
             current_epoch: self.epochs.current,
         }
-    }
-
-    /// Returns whether only a leader's snapshot can repair the state.
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.is_damaged
-    }
-
-    /// Marks the state as damaged, until a snapshot is adopted.
-    pub(crate) fn mark_damaged(&mut self) {
-        self.is_damaged = true;
     }
 
     /// Returns whether the state in memory must be replaced with the one on disk.
@@ -138,7 +120,7 @@ impl LocalState {
     /// has left. A damaged member asks in every term, until it is healed.
     pub(crate) fn take_snapshot_request(&mut self) -> bool {
         let wants_snapshot = core::mem::take(&mut self.wants_snapshot);
-        wants_snapshot || self.is_damaged
+        wants_snapshot || self.standing.is_damaged()
     }
 
     /// Returns whether an operation other than an append is in progress.
@@ -182,9 +164,10 @@ impl LocalState {
         };
         self.epochs = epochs;
 
-        if adopt && self.is_damaged {
+        let previous = self.standing;
+        self.standing = previous.after_saving(epochs, adopt);
+        if previous.is_damaged() && !self.standing.is_damaged() {
             Probe::MemberHealed.reach();
-            self.is_damaged = false;
             out.push(Action::LogEvent(ZabEvent::Healed));
         }
     }

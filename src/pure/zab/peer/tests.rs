@@ -200,6 +200,7 @@ impl World {
             election: ElectionSettings::default(),
             limits: self.limits,
             epochs,
+            standing: Standing::of(epochs),
             last,
             first_counter: 0,
             new_id: EnsembleId::new(sid),

@@ -331,8 +331,9 @@ impl Peer {
             self.election.on_serving();
             self.candidate.on_serving(epoch);
         }
-        self.election.set_holds(self.local.holds());
-        self.election.set_epochs(self.local.epochs());
+        let local = &self.local;
+        self.election
+            .set_own_data(local.standing(), local.epochs(), local.holds());
     }
 
     /// Copies configuration changes from the current leader or learner.
@@ -410,12 +411,13 @@ impl Peer {
     fn begin_term(&mut self, leader: Sid, delay_ms: i64, now: Millis, out: &mut Outbox) {
         assert!(self.is_looking(), "an election ends only while looking");
         self.candidate.on_elected(leader, self.member.limits(), now);
+        self.foreign_data.on_elected();
         if leader == self.me() {
             return self.begin_leading(now, out);
         }
 
         self.early_learners.close_all(out);
-        if self.foreign_data.is_unrelated(leader, &self.local) {
+        if self.standing().is_seed() && self.foreign_data.is_unrelated(leader) {
             // Send no hello. It would report the high epoch of this restored member, and the leader's ensemble would
             // then skip to that epoch.
             return out.push(Action::KeepRestoredData { leader });
@@ -467,8 +469,8 @@ impl Peer {
             link,
             wants_snapshot,
             first_counter: self.first_counter,
-            is_new: self.local.is_new(),
-            abstains: self.candidate.abstains(&self.local),
+            standing: self.standing(),
+            occasion: self.candidate.occasion(),
             connect_delay_ms,
         };
         let mut learner = Learner::new(init, limits, now, out);

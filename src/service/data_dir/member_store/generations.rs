@@ -166,7 +166,7 @@ impl<D: Disk> Generations<D> {
         let paths = self.paths();
         let Generation { tree, log, .. } = generation::read(&self.disk, &paths, &self.options)
             .await
-            .map_err(MemberStoreError::Reload)?;
+            .map_err(|error| MemberStoreError::Reload(error.into()))?;
         self.switch(Rc::new(log), &sync_guard);
         Ok(tree)
     }

@@ -36,7 +36,7 @@ const WITHOUT_RELOAD: bool = false;
 /// The number of calls that fail after a fault is injected.
 const ONE_FAILURE: usize = 1;
 
-type OpenResult = Result<(MemberStore<MemDisk>, Tree, RecoveryStats), RunError>;
+type OpenResult = Result<(MemberStore<MemDisk>, Tree, RecoveryStats), LoadError>;
 
 /// Whether the log shares a disk with the snapshots.
 #[derive(Clone, Copy, PartialEq, Eq)]

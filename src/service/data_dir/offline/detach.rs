@@ -22,10 +22,7 @@ use crate::recovery::advice::DirAdvice;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::dir_check::{self, DirCheck, DirMismatch, ShortLog};
 use crate::recovery::identity::IdentityFile;
-use crate::recovery::{
-    WriteMode, ends_before_snapshot, epochs, lock, open_unchanged, repair, short_copy, stamp, strategy,
-    with_repair_advice,
-};
+use crate::recovery::{WriteMode, epochs, lock, open_unchanged, repair, short_copy, stamp, strategy};
 
 /// The state that a detached server starts with.
 #[derive(Debug)]
@@ -79,7 +76,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     };
     let recorded = known.reached_as_standalone();
     if last < recorded {
-        return Err(advice.refuse(&DirMismatch::OldLog(ShortLog { last, recorded })));
+        return Err(advice.refuse_short_log(ShortLog { last, recorded }));
     }
 
     let original = Original {
@@ -113,7 +110,7 @@ async fn check_member_log(
     };
     // In a copy of a running member, the log can be older than the record of its end.
     if !stamp::is_copied(disk, advice.paths) {
-        return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
+        return Err(advice.refuse_short_log(short_log));
     }
     let ShortLog { last, recorded } = short_log;
     tracing::warn!("the copy's log ends at zxid {last}, but the original had reached {recorded}");
@@ -128,12 +125,12 @@ async fn load(disk: &OsDisk, advice: DirAdvice<'_>, identity_file: &IdentityFile
         Ok((_, tree, _)) => return Ok(tree),
         Err(error) => error,
     };
-    if ends_before_snapshot(&error)
+    if error.ends_before_snapshot()
         && let Some(tree) = repair::snapshot_of_copy(disk, advice, identity_file).await?
     {
         return Ok(tree);
     }
-    Err(with_repair_advice(error, advice))
+    Err(error.with_advice(advice))
 }
 
 /// Checks that the directories hold a complete copy. It may be older than its original.

@@ -11,17 +11,16 @@ use storage::DirLock;
 use tree::tree::Tree;
 use zab::electorate::Electorate;
 use zab::outbox::Epochs;
+use zab::standing::{Damage, Refusal, Standing, assess};
 
 use crate::host::Host;
 use crate::member_list;
 use crate::member_store::MemberStore;
 use crate::recovery::advice::DirAdvice;
 use crate::recovery::data_paths::DataPaths;
-use crate::recovery::dir_check::{self, DirCheck, DirMismatch};
+use crate::recovery::findings::Findings;
 use crate::recovery::identity::{Identity, IdentityFile};
-use crate::recovery::{
-    WriteMode, check_directories, copy, lock, open_unchanged, standalone_run, strategy, with_repair_advice,
-};
+use crate::recovery::{WriteMode, check_directories, copy, lock, open_unchanged, strategy};
 use crate::snapshot::config_in_tree;
 
 /// The data of a stopped member. The member cannot start while this value exists.
@@ -56,24 +55,29 @@ impl<H: Host> Survivor<H> {
         } else {
             Vec::new()
         };
-        let DirCheck {
-            paths, identity_file, ..
-        } = check_directories(&disk, config, &paths).await?;
-        let advice = DirAdvice { config, paths: &paths };
-        if standalone_run::has_own_writes(&disk, config, &paths, identity_file.identity.as_ref()).await {
+        let checked = check_directories(&disk, config, &paths).await?;
+        let paths = &checked.paths;
+        let advice = DirAdvice { config, paths };
+        let findings = Findings::gather(&disk, config, &checked).await?;
+        let evidence = findings.evidence;
+        if let Some(damage) = evidence.damage {
+            return Err(findings.refuse(Refusal::CannotHeal(damage), advice));
+        }
+        let standing = assess(evidence);
+        if let Ok(Standing::Damaged(Damage::RanStandalone)) | Err(Refusal::CannotHeal(Damage::RanStandalone)) = standing
+        {
             tracing::warn!(
                 "this member has run standalone. Recovering it keeps its writes from that time, and loses every write \
                  that the ensemble made meanwhile, even if the other members report lower zxids"
             );
         }
-        let (store, tree) = Self::load(&disk, advice, &identity_file).await?;
+        let (store, tree) = Self::load(&disk, advice, &checked.identity_file).await?;
         let electorate = Self::load_electorate(&disk, config, membership, &store, &tree).await?;
-        let known = identity_file.identity.unwrap_or_default();
         Ok(Survivor {
             last: tree.last_zxid(),
             nodes: tree.node_count(),
             electorate,
-            is_repaired: known.awaits_healing(paths.generation),
+            is_repaired: evidence.is_repaired,
             store,
             _locks: locks,
         })
@@ -85,15 +89,11 @@ impl<H: Host> Survivor<H> {
         advice: DirAdvice<'_>,
         identity_file: &IdentityFile<H::Disk>,
     ) -> Result<(MemberStore<H::Disk>, Tree), RunError> {
-        let DirAdvice { config, paths } = advice;
-        if let Some(short_log) = dir_check::shortened_log(disk, paths, identity_file).await {
-            return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
-        }
-
+        let config = advice.config;
         let strategy = strategy(config.local.storage.strategy);
         let (store, tree, _) = open_unchanged::<H>(disk, advice, identity_file, WriteMode::dense(strategy))
             .await
-            .map_err(|error| with_repair_advice(error, advice))?;
+            .map_err(|error| error.with_advice(advice))?;
 
         if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
             return Err(no_data(config));

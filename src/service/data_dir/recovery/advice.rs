@@ -7,12 +7,14 @@ use std::path::{Path, PathBuf};
 use config::Config;
 use ids::Sid;
 use process::error::RunError;
+use storage::OsDisk;
 use tuning::shell::quoted;
+use zab::standing::{Damage, Evidence, assess};
 
 use super::copy::OtherMembers;
-use super::damage;
 use super::data_paths::{DataPaths, is_same_dir};
 use super::dir_check::{DirMismatch, ShortLog};
+use super::{epochs, findings};
 
 /// Builds the messages for one server's directories.
 #[derive(Clone, Copy)]
@@ -60,19 +62,12 @@ impl DirAdvice<'_> {
                 self.paths.register().display(),
                 self.resync_suffix()
             ),
-            DirMismatch::OldLog(ShortLog { last, recorded }) => format!(
-                "the log in {log} ends at zxid {last}, but this server had already reached {recorded}: the log is an \
-                 older copy, or its end was overwritten. Restore the newer one. If that is lost, this command reports \
-                 what is missing and, after you confirm, lets the server start: {repair}"
-            ),
             DirMismatch::SnapshotGone { recorded } => format!(
                 "the data in {data} consists of a snapshot at zxid {recorded}, as after a restore or an import, but {} \
                  does not have that snapshot. Put it back, or restore or import the data again after this command: {}",
                 self.paths.snapshots().display(),
                 self.move_data_aside()
             ),
-            DirMismatch::RanStandalone => self.on_standalone_run(),
-            DirMismatch::Repaired => self.on_repaired(),
         }
     }
 
@@ -81,11 +76,34 @@ impl DirAdvice<'_> {
         RunError::DataDirectory(self.on_mismatch(mismatch).into())
     }
 
+    /// Returns the message for a log that ends earlier than it once did.
+    pub(crate) fn on_short_log(self, ShortLog { last, recorded }: ShortLog) -> String {
+        format!(
+            "the log in {} ends at zxid {last}, but this server had already reached {recorded}: the log is an older \
+             copy, or its end was overwritten. Restore the newer one. If that is lost, this command reports what is \
+             missing and, after you confirm, lets the server start: {}",
+            self.config.local.data_log_dir.display(),
+            self.repair_command()
+        )
+    }
+
+    /// Returns the error with which such a log stops a server or a command.
+    pub(crate) fn refuse_short_log(self, short_log: ShortLog) -> RunError {
+        RunError::DataDirectory(self.on_short_log(short_log).into())
+    }
+
     /// Returns the advice for an unreadable log. A member is advised to resync first, because a repair loses writes
     /// that it has acknowledged.
     pub(crate) fn on_damage(self) -> String {
         let repair = self.repair_command();
-        if damage::can_heal(&storage::OsDisk::new(), self.config, self.paths) {
+        let disk = OsDisk::new();
+        let evidence = Evidence {
+            role: findings::role(&disk, self.config, self.paths),
+            epochs: epochs::peek(&disk, self.paths).unwrap_or_default(),
+            damage: Some(Damage::Unreadable),
+            ..Evidence::default()
+        };
+        if assess(evidence).is_ok() {
             return format!(
                 "Recommended: start this member, which then fetches its state from the others; only if their data is \
                  lost too, repair it: {repair}"
@@ -113,7 +131,8 @@ impl DirAdvice<'_> {
         )
     }
 
-    fn on_standalone_run(self) -> String {
+    /// Returns the message for a member whose log may have the writes of a standalone run.
+    pub(crate) fn on_standalone_run(self) -> String {
         format!(
             "the member with the data in {} has run standalone, and its writes from that time could replace the \
              ensemble's. Start it with `ringkeeper server` while the other voters are a quorum, and it fetches their \
@@ -124,7 +143,8 @@ impl DirAdvice<'_> {
         )
     }
 
-    fn on_repaired(self) -> String {
+    /// Returns the message for a repaired member that cannot heal.
+    pub(crate) fn on_repaired(self) -> String {
         format!(
             "the member with the data in {} has been repaired, and may lack writes that it has acknowledged. Start it \
              with `ringkeeper server` while the other voters are a quorum, and it fetches their state. If they are too \

@@ -40,11 +40,11 @@ pub(crate) struct Junction {
     quoted(.snapshot),
     quoted(storage::held::aside_path(.snapshot))
 )]
-pub(crate) struct MixedFiles {
+pub struct MixedFiles {
     /// The snapshot's file.
-    pub snapshot: PathBuf,
+    pub(crate) snapshot: PathBuf,
     /// The log's directory.
-    pub log_dir: PathBuf,
+    pub(crate) log_dir: PathBuf,
 }
 
 impl MixedFiles {

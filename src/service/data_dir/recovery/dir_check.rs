@@ -73,14 +73,8 @@ pub(crate) enum DirMismatch {
     OtherMember { member: Sid, me: Sid },
     /// The data of a member exists, but not the file with its epochs.
     EpochsGone,
-    /// The log ends earlier than it once did.
-    OldLog(ShortLog),
     /// The data has no log yet, and the snapshot at `recorded`, which was its whole state, is missing.
     SnapshotGone { recorded: Zxid },
-    /// The log of a member may have writes from a standalone run.
-    RanStandalone,
-    /// The log of a member has been repaired, and may lack writes that it has acknowledged.
-    Repaired,
 }
 
 impl DirMismatch {

@@ -18,6 +18,7 @@ use zab::config::EnsembleConfig;
 
 use super::continuity::{self, MixedFiles};
 use super::data_paths::{DataPaths, EMPTY_GENERATION};
+use super::load_error::LoadError;
 use super::read_ahead::LoadThreads;
 use super::{load, replay};
 use crate::host::{READ_MAX_BYTES, SHORT_LOG_BYTES};
@@ -119,13 +120,12 @@ pub struct FoundSnapshots {
 ///
 /// # Errors
 /// If no tree can be built from it.
-pub async fn read<D: Disk>(disk: &D, paths: &DataPaths, options: &StoreOptions) -> Result<Generation<D>, RunError>
+pub async fn read<D: Disk>(disk: &D, paths: &DataPaths, options: &StoreOptions) -> Result<Generation<D>, LoadError>
 where
     D::Map: Send,
 {
     let started_at = runtime::now();
-    let loaded = load_snapshot(disk, paths, options).await;
-    let (mut tree, snapshots) = loaded.map_err(|error| RunError::Recovery(error.into()))?;
+    let (mut tree, snapshots) = load_snapshot(disk, paths, options).await?;
     let snapshot_took = runtime::since(started_at);
 
     let log_started_at = runtime::now();
@@ -236,7 +236,7 @@ async fn open_log<D: Disk>(
     options: &StoreOptions,
     snapshots: &FoundSnapshots,
     tree: &mut Tree,
-) -> Result<OpenedLog<D>, RunError>
+) -> Result<OpenedLog<D>, LoadError>
 where
     D::Map: Send,
 {
@@ -259,7 +259,7 @@ where
     };
     let opened = Log::open_by(disk.clone(), options.log_at(paths), from, read).await;
     if let Some(mixed) = mixed {
-        return Err(RunError::Recovery(mixed.into()));
+        return Err(mixed.into());
     }
 
     let replay::Replayed {
@@ -274,7 +274,7 @@ where
              them"
         );
     }
-    let (log, recovered) = opened.map_err(|error| RunError::Recovery(error.into()))?;
+    let (log, recovered) = opened?;
     Ok(OpenedLog {
         log,
         recovered,

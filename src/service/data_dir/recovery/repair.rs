@@ -22,13 +22,15 @@ use storage::{Disk, Log, LogOptions, LogPresence, OpenError, RepairError, Repair
 use tree::tree::Tree;
 use zab::origin::DataOrigin;
 use zab::outbox::Epochs;
+use zab::standing::{Standing, assess};
 
 use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch};
+use super::findings::Findings;
 use super::generation::{StoreOptions, refuse_mixed_files};
 use super::identity::{Identity, IdentityFile, LogId};
-use super::{damage, epochs, load, lock};
+use super::{epochs, load, lock};
 use crate::host::Host;
 
 /// An upper bound on the transactions that a server commits between two snapshots.
@@ -134,8 +136,12 @@ pub async fn repair<H: Host>(config: &Config, confirm: impl FnOnce(&DataLoss) ->
         Some(mismatch) => Err(repair.advice.refuse(mismatch)),
     }?;
 
-    let known = identity_file.identity.unwrap_or_default();
-    let abstains = known.awaits_healing(paths.generation) && !damage::is_quorum_alone(&disk, config, &paths);
+    let repaired = dir_check::check(&disk, config, &configured_paths).await?;
+    let evidence = Findings::gather(&disk, config, &repaired)
+        .await
+        .map(|findings| findings.evidence);
+    let abstains =
+        evidence.is_ok_and(|evidence| evidence.is_repaired && !assess(evidence).is_ok_and(Standing::has_usable_state));
     Ok(Repair { outcome, abstains })
 }
 

@@ -9,16 +9,14 @@
 //! Invariant: a log that may have such writes is never used in an election. Its files are kept when a leader's state
 //! replaces them, because those writes exist nowhere else.
 
-use config::Config;
 use ids::Zxid;
 use probe::Probe;
 use process::error::{RunError, directory_error};
 use storage::Disk;
-use zab::origin::EnsembleId;
 
 use super::data_paths::{DataPaths, KeptFor};
+use super::dir_check;
 use super::identity::Identity;
-use super::{damage, dir_check, epochs};
 
 /// Records that the log ends at `last`, if this standalone start is the first after a run as a member. Call this before
 /// the identity is updated.
@@ -38,29 +36,18 @@ pub(crate) async fn record_start(disk: &impl Disk, paths: &DataPaths, known: &Id
     }
 }
 
-/// Returns whether this is a member whose log may have writes from a standalone run, which could replace the ensemble's.
-pub(crate) async fn has_own_writes(
-    disk: &impl Disk,
-    config: &Config,
-    paths: &DataPaths,
-    known: Option<&Identity>,
-) -> bool {
-    if config.membership.is_none() || !known.is_some_and(|known| has_left(paths, known)) {
-        return false;
-    }
-    let Some(epochs) = epochs::peek(disk, paths) else {
-        return false;
-    };
+/// Returns whether the log may have writes from a standalone run.
+pub(crate) async fn has_own_writes(disk: &impl Disk, paths: &DataPaths, known: Option<&Identity>) -> bool {
+    known.is_some_and(|known| has_left(paths, known)) && !is_log_unchanged(disk, paths).await
+}
 
-    // A standalone server that is becoming an ensemble has no current epoch. A member that was restored from a
-    // standalone server's backup has none either, but shares its state with the other restored members.
-    let shares_history = epochs.current.to_u32() > 0 || epochs.seed().is_some();
-    // The operator has chosen this log with `recover`.
-    let is_survivor = epochs.seed().is_some_and(EnsembleId::is_recovered);
-    // No other member can have committed a write meanwhile.
-    let is_quorum_alone = damage::is_quorum_alone(disk, config, paths);
-
-    shares_history && !is_survivor && !is_quorum_alone && !is_log_unchanged(disk, paths).await
+/// Describes the data of a member that has run standalone.
+pub(crate) fn describe(paths: &DataPaths) -> String {
+    let [kept, _] = paths.kept_files(KeptFor::StandaloneRun);
+    format!(
+        "it has run standalone, and its writes from that time are not the ensemble's. Its files will be kept in {}",
+        kept.display()
+    )
 }
 
 /// Durably marks the current generation, so that its files are moved aside instead of removed when it is replaced.

@@ -109,7 +109,6 @@ fn row(history: History, fault: Fault, last_use: LastUse) -> String {
 
 fn configure(dir: &Path, voters: usize) -> Config {
     let mut text = format!("dataDir={}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n", dir.display());
-    text.push_str("preAllocSize=64\nforceSync=no\n");
     if voters == 1 {
         text.push_str("standaloneEnabled=false\n");
     }
@@ -119,7 +118,11 @@ fn configure(dir: &Path, voters: usize) -> Config {
     let file = dir.join("zoo.cfg");
     fs::write(&file, text).unwrap();
     fs::write(dir.join("myid"), "1").unwrap();
-    config::load(Some(&file), &[]).unwrap().config
+    let mut config = config::load(Some(&file), &[]).unwrap().config;
+    // Every start writes a whole segment.
+    config.ensemble.jute_max_buffer_bytes = 1024;
+    config.local.storage.segment_size_kib = 64;
+    config
 }
 
 async fn write_history(config: &Config, history: History) {

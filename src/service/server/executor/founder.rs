@@ -11,13 +11,14 @@ use output::cause::with_cause;
 use process::error::RunError;
 use storage::Disk;
 use zab::origin::DataOrigin;
-use zab::outbox::Epochs;
+use zab::standing::Standing;
 
 /// The file's name. Both directories are checked: ZooKeeper looks in dataLogDir, but its script and documentation use
 /// dataDir.
 const MARKER: &str = "initialize";
 
 /// Removes the `initialize` file. If this is a member without data, first saves the permission with the epochs.
+/// Returns the standing that follows from that.
 ///
 /// # Errors
 /// The epochs cannot be saved.
@@ -25,8 +26,8 @@ pub(crate) async fn take_marker<D: Disk>(
     disk: &D,
     config: &Config,
     store: &MemberStore<D>,
-    mut epochs: Epochs,
-) -> Result<Epochs, RunError> {
+    mut standing: Standing,
+) -> Result<Standing, RunError> {
     let mut markers = vec![
         config.local.data_log_dir.join(MARKER),
         config.local.data_dir.join(MARKER),
@@ -34,14 +35,16 @@ pub(crate) async fn take_marker<D: Disk>(
     markers.dedup();
     markers.retain(|marker| disk.exists(marker));
     if markers.is_empty() {
-        return Ok(epochs);
+        return Ok(standing);
     }
 
+    let mut epochs = store.epochs();
     let is_founder = config.membership.is_some() && epochs.are_blank();
     if is_founder {
         epochs.origin = DataOrigin::Founder;
         let saved = store.save_epochs(epochs).await;
         saved.map_err(|error| RunError::Fatal(with_cause(&error)))?;
+        standing = Standing::Founder;
         tracing::info!("found the initialize file: this member votes although it has no data");
     }
 
@@ -55,5 +58,5 @@ pub(crate) async fn take_marker<D: Disk>(
             );
         }
     }
-    Ok(epochs)
+    Ok(standing)
 }

@@ -51,7 +51,7 @@ pub(crate) fn parts<H: Host>(
         config: Arc::new(members),
         committed: recovered.committed,
         superseded_config: recovered.replaced.newest(),
-        is_damaged: recovered.is_damaged,
+        standing: recovered.standing,
         leader_priority: config.local.leader_priority,
         is_dynamic,
         voters_min: member_list::voters_min(membership),

@@ -16,6 +16,7 @@ use tree::tree::Tree;
 use tuning::{Plan, Role};
 use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
+use zab::standing::Standing;
 
 use crate::frontend::connection::incoming::IncomingConnection;
 use crate::link::messages::{FromLink, HeartbeatEnds, LinkEnds, ToLink};
@@ -68,8 +69,8 @@ pub(crate) struct RecoveredMember {
     pub committed: Option<Arc<EnsembleConfig>>,
     /// The member lists in the data that an edit has replaced.
     pub replaced: ReplacedVersions,
-    /// Whether the data is damaged. The recovered tree is then empty.
-    pub is_damaged: bool,
+    /// The standing that the files give this member. If that is damaged, the recovered tree is empty.
+    pub standing: Standing,
 }
 
 /// The connected mailboxes of one executor, by role. `None` for roles on other executors.

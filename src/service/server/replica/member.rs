@@ -38,6 +38,7 @@ use zab::origin::EnsembleId;
 use zab::outbox::{Action, Epochs, Outbox, ServingState};
 use zab::peer::{Peer, PeerInit};
 use zab::settings::ZabLimits;
+use zab::standing::Standing;
 
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
@@ -63,8 +64,8 @@ pub struct MemberParts {
     /// The version of the newest member list in the data that the operator has overridden by editing the configuration
     /// file, or 0 if there is none. A list up to this version is ignored when the tree is reloaded.
     pub superseded_config: u64,
-    /// Whether recovery found the data damaged, so that the member must fetch the state from a leader.
-    pub is_damaged: bool,
+    /// The standing that its files give this member.
+    pub standing: Standing,
     /// The initial value of `ringkeeper.leaderPriority`.
     pub leader_priority: u8,
     /// Whether dynamic reconfiguration is enabled.
@@ -142,7 +143,7 @@ impl Member {
             Some(committed) if committed.version() > parts.config.version() => committed,
             _ => Arc::clone(&parts.config),
         };
-        let mut peer = Peer::new(PeerInit {
+        let peer = Peer::new(PeerInit {
             me: parts.me,
             config,
             seen: config_in_tree(tree),
@@ -150,14 +151,12 @@ impl Member {
             election: parts.election,
             limits: parts.limits,
             epochs: parts.epochs,
+            standing: parts.standing,
             last: tree.last_zxid(),
             first_counter: parts.first_counter,
             new_id: parts.new_id,
             may_start_empty: parts.may_start_empty,
         });
-        if parts.is_damaged {
-            peer.start_damaged();
-        }
 
         let own = parts
             .config

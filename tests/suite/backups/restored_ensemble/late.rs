@@ -52,7 +52,8 @@ fn a_late_member_does_not_complete_a_quorum_and_the_log_has_the_next_step() {
     ensemble.spawn(2);
     ensemble.wait_for("the reason in both logs", |ensemble| {
         assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
-        let is_advice = |line: &str| line.contains("Start the other members") && line.contains("late=3");
+        let is_advice =
+            |line: &str| line.contains("Start the other members") && line.contains("member 3 has not joined");
         let has_advice = |index| ensemble.member(index).log().lines().any(is_advice);
         (has_advice(0) && has_advice(2)).then_some(())
     });

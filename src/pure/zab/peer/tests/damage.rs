@@ -1,6 +1,7 @@
 //! Tests of members whose state is damaged.
 
 use super::*;
+use crate::standing::Damage;
 
 /// Restarts a member that keeps its epochs, and cannot read its log.
 fn restart_damaged(world: &mut World, sid: u64) {
@@ -8,7 +9,7 @@ fn restart_damaged(world: &mut World, sid: u64) {
     world.kill(sid);
     world.down.remove(&sid);
     world.add(sid, config(3), epochs, Vec::new());
-    world.node(sid).peer.start_damaged();
+    world.node(sid).peer.local.demote(Standing::Damaged(Damage::Unreadable));
 }
 
 fn snapshots_sent(world: &World, leader: u64) -> usize {
@@ -36,7 +37,7 @@ fn a_damaged_member_waits_for_a_quorum_without_it() {
     world.restart(1);
     world.run(20_000);
     assert!([1, 2].iter().all(|sid| world.nodes[sid].serving == ServingState::Idle));
-    assert!(world.nodes[&2].events.contains(&ZabEvent::WaitsToHeal));
+    assert_eq!(world.nodes[&2].peer.wait(), Some(Wait::Healing(Damage::Unreadable)));
 
     world.restart(3);
     world.run(5000);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::learner::{Learner, LearnerInit};
+use crate::standing::Occasion;
 
 /// No time passes in these tests.
 const NOW: Millis = Millis::new(0);
@@ -15,8 +16,8 @@ pub(super) fn learner_init(config: Arc<EnsembleConfig>, leader: u64) -> LearnerI
         link: LinkId(1),
         wants_snapshot: false,
         first_counter: 0,
-        is_new: false,
-        abstains: false,
+        standing: Standing::Intact,
+        occasion: Occasion::default(),
         connect_delay_ms: 0,
     }
 }

@@ -65,12 +65,7 @@ fn empty_members_abstain_if_another_has_data() {
     assert!((1..=3).all(|sid| !is_serving(&world, sid)));
 
     for sid in [2, 3] {
-        let warnings = world.count_events(sid, |event| matches!(event, ZabEvent::Abstains { .. }));
-        assert_eq!(
-            warnings, 1,
-            "the warning is rate limited: {:?}",
-            world.nodes[&sid].events
-        );
+        assert_eq!(world.nodes[&sid].peer.wait(), Some(Wait::MembersWithData(Sid::new(1))));
     }
 
     restart_with(&mut world, 2, FOUNDER, Vec::new());
@@ -112,10 +107,7 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
     world.run(2000);
     assert_eq!(world.nodes[&1].log, world.nodes[&3].log);
     assert!(is_serving(&world, 1));
-    assert_eq!(
-        world.count_events(1, |event| matches!(event, ZabEvent::Abstains { .. })),
-        0
-    );
+    assert_eq!(world.nodes[&1].peer.wait(), None);
 }
 
 /// Regression: a member discarded its data to join members that had started empty.

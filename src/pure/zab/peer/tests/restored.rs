@@ -305,7 +305,7 @@ fn empty_members_that_have_promised_found_no_ensemble_without_the_survivor() {
     world.restart(2);
     world.restart(3);
     assert_none_serves(&mut world);
-    assert!(world.nodes[&2].events.contains(&ZabEvent::WaitsForSurvivor));
+    assert_eq!(world.nodes[&2].peer.wait(), Some(Wait::Survivor));
 }
 
 #[test]

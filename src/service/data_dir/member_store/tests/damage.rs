@@ -3,7 +3,6 @@
 use storage::disk::BLOCK;
 
 use super::*;
-use crate::recovery::damage::describe;
 
 /// The last transaction of the test's state, which fills more than one segment.
 const LAST: u32 = 1500;
@@ -32,7 +31,7 @@ fn state_on(disk: &MemDisk) -> Option<(Epochs, Zxid)> {
     match try_open(disk) {
         Ok((store, tree, _)) => Some((store.epochs(), tree.last_zxid())),
         Err(error) => {
-            assert!(describe(&error).is_some(), "{error}");
+            assert!(error.damage().is_some(), "{error}");
             None
         }
     }

@@ -15,6 +15,7 @@ mod address_check;
 mod connection;
 mod deliveries;
 mod route;
+mod standing_advice;
 mod wait_report;
 
 use std::collections::BTreeMap;
@@ -30,11 +31,10 @@ use proto::election::{Initial, decode_notification, split_initial};
 use proto::frame::{self, Split};
 use shared::Shared;
 use zab::election_conns::{DialAddress, DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
-use zab::origin::DataOrigin;
+use zab::standing::Standing;
 use zab::vote::{Notification, PeerState};
 
 use super::admission::Admission;
-use super::event_log::abstention_advice;
 use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, Reached, SocketId, ToLink};
 use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, UNIDENTIFIED_MAX};
@@ -92,8 +92,7 @@ impl ElectionPort {
         manager.on_config(&parts.config, None, now, &mut out);
         assert!(out.is_empty(), "the initial configuration causes no actions");
 
-        let has_no_data = parts.epochs.are_blank() && !parts.is_damaged;
-        let needs_check = has_no_data && parts.epochs.origin != DataOrigin::Founder;
+        let needs_check = matches!(parts.standing, Standing::Blank | Standing::Pledged(_));
         ElectionPort {
             manager,
             connections: BTreeMap::new(),
@@ -264,11 +263,8 @@ impl ElectionPort {
         {
             return Some(Wait::Address(addresses.to_vec()));
         }
-        if let Some(event) = member.peer().abstention_event() {
-            return abstention_advice(&event).map(Wait::Abstention);
-        }
-        let voters = member.peer().awaited_voters();
-        (!voters.is_empty()).then_some(Wait::Voters(voters))
+        let peer = member.peer();
+        Some(Wait::Standing(peer.standing(), peer.wait()?))
     }
 
     /// Adds an incoming connection, and closes the oldest unidentified one if there are too many.

@@ -6,34 +6,6 @@ use zab::origin::EnsembleId;
 use zab::outbox::{CloseReason, ZabEvent};
 use zab::sync::SyncKind;
 
-const WAITS_FOR_DATA: &str = "this member has no data but another member does, so it does not vote and waits for a quorum \
-    of members with data. If no more of them will return, stop a member that has data, run `ringkeeper recover` there, \
-    and start it again";
-const MAY_NOT_START_EMPTY: &str = "this member has no data and does not vote (db.autocreate=false). If the ensemble is \
-    new, create an empty file called initialize in this member's dataDir and restart it";
-const RIVAL_SURVIVORS: &str = "two members were recovered separately, so this empty member votes for neither. Keep the \
-    one for which `ringkeeper recover` reported the higher zxid. Stop the other, move version-2 out of its dataDir and \
-    dataLogDir, and start it again";
-const WAITS_FOR_SURVIVOR: &str = "this member began to join a recovered member, but has not received its data, and votes \
-    only for members with that data. Start the recovered member and the others. If that data is lost, move version-2 \
-    out of this member's dataDir and dataLogDir, and restart it";
-const WAITS_TO_HEAL: &str = "this member's data is damaged or repaired, and the other members have not elected a leader \
-    from which it could fetch the state. Start them. If too few of them have intact data, stop all members and run \
-    `ringkeeper recover` on the intact or repaired one that is furthest ahead. If there is no such member, restore a \
-    backup, or run `ringkeeper repair` before `recover`";
-
-/// Returns why a member does not vote and the next step, if `event` reports an abstention.
-pub(super) fn abstention_advice(event: &ZabEvent) -> Option<&'static str> {
-    match event {
-        ZabEvent::Abstains { because: Some(_) } => Some(WAITS_FOR_DATA),
-        ZabEvent::Abstains { because: None } => Some(MAY_NOT_START_EMPTY),
-        ZabEvent::RivalSurvivors { .. } => Some(RIVAL_SURVIVORS),
-        ZabEvent::WaitsForSurvivor => Some(WAITS_FOR_SURVIVOR),
-        ZabEvent::WaitsToHeal => Some(WAITS_TO_HEAL),
-        _ => None,
-    }
-}
-
 /// Returns the error of a member that would have to discard its data to join the leader.
 pub(super) fn refusal(leader: Sid, ours: EnsembleId, theirs: EnsembleId) -> String {
     if theirs.is_restored() {
@@ -75,13 +47,6 @@ pub(super) fn restored_data_refusal(leader: Sid) -> String {
 pub(super) fn log_event(event: &ZabEvent) {
     match event {
         ZabEvent::Looking { last, epoch } => tracing::info!(%last, epoch = epoch.to_u32(), "looking for a leader"),
-        ZabEvent::Abstains { because: Some(owner) } => tracing::warn!(owner = owner.to_u64(), "{WAITS_FOR_DATA}"),
-        ZabEvent::Abstains { because: None } => tracing::warn!("{MAY_NOT_START_EMPTY}"),
-        ZabEvent::RivalSurvivors { first, second } => {
-            tracing::error!(first = first.to_u64(), second = second.to_u64(), "{RIVAL_SURVIVORS}");
-        }
-        ZabEvent::WaitsForSurvivor => tracing::warn!("{WAITS_FOR_SURVIVOR}"),
-        ZabEvent::WaitsToHeal => tracing::error!("{WAITS_TO_HEAL}"),
         ZabEvent::Healed => tracing::warn!("healed: the leader's state has replaced this member's damaged data"),
         ZabEvent::DelaysFetch { pause_ms } => tracing::warn!(
             pause_ms,
@@ -105,13 +70,6 @@ pub(super) fn log_event(event: &ZabEvent) {
             "a member has data from before this ensemble was restored or recovered, and is not admitted. To let it join, stop \
              it, move version-2 out of its dataDir and dataLogDir, and start it again"
         ),
-        ZabEvent::WaitsForEarlierMembers { late } => tracing::warn!(
-            late = late.to_u64(),
-            "there is no leader: the restored ensemble has already run, and the late member has not joined it since its own \
-             restore, so it may lack acknowledged writes and does not vote. Start the other members. If they are lost for good, \
-             stop a member that is not late, run `ringkeeper recover` there, and start the late member without data: writes \
-             that only the lost members had are then lost"
-        ),
         ZabEvent::AdvancesRestoredState { leader } => tracing::warn!(
             leader = leader.to_u64(),
             "this member was restored to a state that its ensemble was already restored to, and is being advanced to the \
@@ -134,7 +92,7 @@ pub(super) fn log_event(event: &ZabEvent) {
     }
 }
 
-/// Logs why this empty member does not vote. `owner` is a member that has data, if that is the reason.
+/// Logs why this member leaves its leader.
 fn log_left_leader(leader: Sid, reason: &str) {
     if PLANNED_REASONS.contains(&reason) {
         tracing::info!(leader = leader.to_u64(), reason, "leaving the leader");

@@ -31,6 +31,7 @@ use zab::message::Packet;
 use zab::origin::EnsembleId;
 use zab::outbox::ServingState;
 use zab::settings::ZabLimits;
+use zab::standing::Standing;
 
 use super::*;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
@@ -108,7 +109,7 @@ impl Harness {
             is_dynamic: false,
             committed: None,
             superseded_config: 0,
-            is_damaged: false,
+            standing: Standing::Blank,
             leader_priority: 1,
             voters_min: 2,
             config: Arc::new(EnsembleConfig::parse(config).expect("a list")),

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use ids::{Millis, Sid};
 use shared::Shared;
 use zab::election_conns::DialAddress;
+use zab::standing::Standing;
+
+use super::standing_advice::explain;
 
 /// How long a member waits before it logs why. It usually joins sooner.
 const WARN_AFTER_MS: i64 = 5_000;
@@ -16,14 +19,12 @@ const WARN_INTERVAL_MS: i64 = 60_000;
 /// What a server that cannot join waits for.
 #[derive(PartialEq, Eq)]
 pub(super) enum Wait {
-    /// The answers of these voters.
-    Voters(Vec<Sid>),
+    /// What ends this standing, or another voter's.
+    Standing(Standing, zab::peer::Wait),
     /// The end of its address check, for which these addresses are dialled.
     Address(Vec<DialAddress>),
     /// A voter that lists the id `me`, without which `leader` refuses this server.
     Admission { me: Sid, leader: Sid },
-    /// A leader that is elected without its vote. Holds the reason and the next step, which the protocol logs itself.
-    Abstention(&'static str),
 }
 
 /// The current wait, and the timer of its warning.
@@ -51,7 +52,6 @@ impl WaitReport {
             self.wait = wait;
         }
         if let Some(wait) = &self.wait
-            && !matches!(wait, Wait::Abstention(_))
             && now >= self.warn_at
         {
             self.warn_at = now.plus(WARN_INTERVAL_MS);
@@ -63,7 +63,6 @@ impl WaitReport {
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Wait::Abstention(advice) => f.write_str(advice),
             Wait::Admission { me, leader } => write!(
                 f,
                 "the leader, member {}, does not admit this server, because its member list has no server.{}. Add that line \
@@ -72,16 +71,7 @@ impl fmt::Display for Wait {
                 leader.to_u64(),
                 me.to_u64()
             ),
-            Wait::Voters(voters) => {
-                let names: Vec<String> = voters.iter().map(|sid| format!("member {}", sid.to_u64())).collect();
-                write!(
-                    f,
-                    "this member has no data, and waits for {}, which may have the ensemble's data. Start all voters. To \
-                     create an ensemble without them, put an empty file named initialize into the dataDir of a majority \
-                     of the voters, and restart those",
-                    names.join(" and ")
-                )
-            }
+            Wait::Standing(standing, wait) => write!(f, "standing {}: {}", standing.name(), explain(wait)),
             Wait::Address(addresses) => {
                 let names: Vec<String> = addresses
                     .iter()

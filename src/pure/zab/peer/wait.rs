@@ -1,0 +1,26 @@
+//! Explains to an operator why a member finds no leader. This has no effect on the protocol.
+
+use alloc::vec::Vec;
+
+use ids::Sid;
+
+use crate::standing::Damage;
+
+/// What a member waits for because of its standing, or of another voter's.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Wait {
+    /// It is blank, and these voters have not answered.
+    Answers(Vec<Sid>),
+    /// It is blank, and this member has data.
+    MembersWithData(Sid),
+    /// It is blank, and may not start an ensemble.
+    Permission,
+    /// It is blank or pledged, and these two survivors were recovered separately.
+    ChoiceOfSurvivor(Sid, Sid),
+    /// It is pledged, and needs a member with the survivor's data.
+    Survivor,
+    /// This member or the one named was restored after the other had joined the restored ensemble.
+    MembersRestoredBefore(Sid),
+    /// It is damaged, and needs a leader's state.
+    Healing(Damage),
+}

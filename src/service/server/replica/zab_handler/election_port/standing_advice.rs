@@ -1,0 +1,67 @@
+//! The text that tells an operator why a member has its standing, and what ends it.
+
+use ids::Sid;
+use zab::peer::Wait;
+use zab::standing::Damage;
+
+/// The last resort if too few members count.
+const RECOVER: &str = "stop all members, and run `ringkeeper recover` on the one that is furthest ahead";
+
+/// Returns why a member waits, and the next step.
+pub(super) fn explain(wait: &Wait) -> String {
+    match wait {
+        Wait::Answers(voters) => format!(
+            "this member has no data, and waits for {}, which may have the ensemble's data. Start all voters. To create \
+             an ensemble without them, put an empty file named initialize into the dataDir of a majority of the voters, \
+             and restart those",
+            names(voters)
+        ),
+        Wait::MembersWithData(holder) => format!(
+            "this member has no data but another member does ({}), so it does not vote and waits for a quorum of members \
+             with data. If no more of them will return, stop a member that has data, run `ringkeeper recover` there, and \
+             start it again",
+            names(&[*holder])
+        ),
+        Wait::Permission => "this member has no data and does not vote (db.autocreate=false). If the ensemble is new, \
+             create an empty file called initialize in this member's dataDir and restart it"
+            .to_owned(),
+        Wait::ChoiceOfSurvivor(first, second) => format!(
+            "two members were recovered separately ({}), so this empty member votes for neither. Keep the one for which \
+             `ringkeeper recover` reported the higher zxid. Stop the other, move version-2 out of its dataDir and \
+             dataLogDir, and start it again",
+            names(&[*first, *second])
+        ),
+        Wait::Survivor => "this member began to join a recovered member, but has not received its data, and votes only \
+             for members with that data. Start the recovered member and the others. If that data is lost, move version-2 \
+             out of this member's dataDir and dataLogDir, and restart it"
+            .to_owned(),
+        Wait::MembersRestoredBefore(late) => format!(
+            "the restored ensemble has already run, and {} has not joined it since its own restore, so it may lack \
+             acknowledged writes and does not vote. Start the other members. If they are lost for good, stop a member \
+             that has joined, run `ringkeeper recover` there, and start the late member without data: writes that only \
+             the lost members had are then lost",
+            names(&[*late])
+        ),
+        Wait::Healing(damage) => format!(
+            "this member's data is damaged ({}), so it does not vote until it has fetched the state from a leader that \
+             the other members elect. Start them. If too few of them have intact data, {RECOVER}. A member with \
+             unreadable files first needs `ringkeeper repair`, unless you restore a backup",
+            cause(*damage)
+        ),
+    }
+}
+
+fn cause(damage: Damage) -> &'static str {
+    match damage {
+        Damage::Unreadable => "a file is corrupt or missing",
+        Damage::ShortLog => "its log has lost its end",
+        Damage::Repaired => "it has been repaired",
+        Damage::RanStandalone => "it has run standalone",
+        Damage::Diverged => "its tree differs from a quorum's",
+    }
+}
+
+fn names(members: &[Sid]) -> String {
+    let names: Vec<String> = members.iter().map(|sid| format!("member {}", sid.to_u64())).collect();
+    names.join(" and ")
+}
