@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::MemDisk;
 use crate::disk::Metadata;
+
+/// The disk has no clock, so the creation times of its files are this time plus their ids.
+const FIRST_CREATION: Duration = Duration::from_secs(1_800_000_000);
 
 impl MemDisk {
     /// Returns the paths that were [touched](crate::Disk::touch) since the last call.
@@ -33,7 +37,7 @@ impl MemDisk {
             is_dir: file.is_none(),
             device: 0,
             inode: file.map_or(0, |&file| file as u64),
-            created: None,
+            created: file.map(|&file| FIRST_CREATION + Duration::from_nanos(file as u64)),
         })
     }
 }

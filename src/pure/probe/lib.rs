@@ -237,6 +237,8 @@ probes! {
     MemberReturnsFromStandalone,
     /// A damaged member adopts a leader's snapshot, and may vote again.
     MemberHealed,
+    /// A member whose files are a copy adopts a leader's history.
+    CopyCountsAgain,
     /// The scrubber fails to verify a snapshot.
     ScrubberFindsDamagedSnapshot,
     /// The scrubber closes the active segment, because it is damaged.

@@ -139,6 +139,8 @@ pub(crate) struct Outcome {
     pub is_ringkeeper: bool,
     /// Whether it is known to run ZooKeeper. Neither is known if its own vote has not arrived.
     pub is_zookeeper: bool,
+    /// Whether every voter that has data has voted for it.
+    pub is_unopposed: bool,
 }
 
 /// The state of an election in progress.
@@ -203,6 +205,8 @@ pub struct Election {
     standing: Standing,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign_voters: BTreeSet<Sid>,
+    /// Voters whose last notification was an abstention without data.
+    empty_voters: BTreeSet<Sid>,
     /// The voters for which this server may vote although it has no data, each with its recovery seed. They have the
     /// history of a *survivor*, on which `ringkeeper recover` was run (`restored`).
     survivors: BTreeMap<Sid, EnsembleId>,
@@ -251,6 +255,7 @@ impl Election {
             epochs: Epochs::default(),
             standing: Standing::Blank,
             foreign_voters: BTreeSet::new(),
+            empty_voters: BTreeSet::new(),
             survivors: BTreeMap::new(),
             reported_config_version: settings.config_version_min.saturating_sub(1),
             non_voter_replies: ReplyLimit::default(),
@@ -319,7 +324,7 @@ impl Election {
     pub fn next_deadline(&self) -> Option<Millis> {
         let running = self.running.as_ref()?;
         match running.decide_at {
-            Some(decide_at) if !self.awaits_voters => Some(decide_at.min(running.resend_at)),
+            Some(decide_at) if self.may_count_itself() => Some(decide_at.min(running.resend_at)),
             _ => Some(running.resend_at),
         }
     }
@@ -362,6 +367,7 @@ impl Election {
         self.early_notifications.retain(|sid, _| electorate.is_voter(*sid));
         self.unreachable.retain(|sid| electorate.is_voter(*sid));
         self.foreign_voters.retain(|sid| electorate.is_voter(*sid));
+        self.empty_voters.retain(|sid| electorate.is_voter(*sid));
         self.survivors.retain(|sid, _| electorate.is_voter(*sid));
 
         if has_new_members || has_new_proposal {

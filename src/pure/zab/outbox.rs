@@ -35,6 +35,11 @@ impl Epochs {
         }
     }
 
+    /// Returns whether a save of these epochs adopts a leader's history, instead of only promising its epoch.
+    pub fn are_adopted(&self) -> bool {
+        self.current == self.accepted && self.current > Epoch::default()
+    }
+
     /// Returns whether the member is new or its disk was wiped. A member that has adopted an epoch is not blank: it
     /// knows what it acknowledged, even if that was nothing.
     pub fn are_blank(&self) -> bool {

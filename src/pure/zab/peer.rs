@@ -227,6 +227,7 @@ impl Peer {
                 Some(Wait::ChoiceOfSurvivor(first, second))
             }
             Standing::Pledged(_) => Some(Wait::Survivor),
+            Standing::Copied => Some(Wait::AllVoters),
             Standing::Blank if let Some(holder) = founding.data_holder() => Some(Wait::MembersWithData(holder)),
             Standing::Blank if !founding.may_found() => Some(Wait::Permission),
             Standing::Blank => {

@@ -29,6 +29,8 @@ pub enum Standing {
     Pledged(EnsembleId),
     /// It was restored or recovered with this seed, and has not had a leader since.
     Seed(EnsembleId),
+    /// Its files are a copy, which may be older than those that it has replaced.
+    Copied,
     /// Its state is unusable. It keeps its epochs, and asks a leader for a snapshot.
     Damaged(Damage),
 }
@@ -55,6 +57,8 @@ pub struct Occasion {
     pub leader: DataOrigin,
     /// Whether the member may start an ensemble without data, and knows of no member that has any.
     pub may_found: bool,
+    /// Whether every voter that has data has voted for the leader, which therefore lacks nothing that any of them has.
+    pub is_unopposed: bool,
 }
 
 impl Standing {
@@ -86,6 +90,7 @@ impl Standing {
             }
             // Once the ensemble has had a term, this member may have taken part in it, and have been restored again.
             Standing::Seed(seed) => established.is_none_or(|id| id == seed),
+            Standing::Copied => occasion.is_unopposed,
             Standing::Damaged(_) => false,
         }
     }
@@ -95,6 +100,7 @@ impl Standing {
     pub fn after_saving(self, epochs: Epochs, has_new_state: bool) -> Standing {
         match self {
             Standing::Damaged(_) if !has_new_state => self,
+            Standing::Copied if !epochs.are_adopted() => self,
             _ => Standing::of(epochs),
         }
     }
@@ -122,6 +128,7 @@ impl Standing {
             Standing::Founder => "founder",
             Standing::Pledged(_) => "pledged",
             Standing::Seed(_) => "restored",
+            Standing::Copied => "copied",
             Standing::Damaged(_) => "damaged",
         }
     }

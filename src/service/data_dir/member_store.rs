@@ -36,7 +36,7 @@ mod tests;
 mod texts;
 mod truncate;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -57,6 +57,7 @@ use crate::recovery::epochs::EpochRecord;
 use crate::recovery::generation::{self, Generation, RecoveryStats, StoreOptions};
 use crate::recovery::identity::{IdentityFile, LogId};
 use crate::recovery::load_error::LoadError;
+use crate::recovery::stamp;
 use crate::server_log::ServerLog;
 use epoch_file::EpochFile;
 use members::KnownLists;
@@ -84,6 +85,8 @@ pub struct MemberStore<D: Disk> {
     lists: RefCell<KnownLists>,
     own: Rc<OwnFiles<D>>,
     files: FileWatch<D>,
+    /// Whether the files were a copy when they were opened, and no leader's history has been adopted since.
+    is_copy: Cell<bool>,
 }
 
 /// A failure of the [`MemberStore`] after which the server cannot continue.
@@ -171,6 +174,7 @@ impl<D: Disk> MemberStore<D> {
         } = generation::read(&disk, &paths, &options).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
 
+        let is_copy = Cell::new(stamp::is_copied(&disk, &paths));
         let own = Rc::new(OwnFiles::new(disk.clone(), snapshots));
         let epochs = Rc::new(EpochFile::new(paths.register(), register, record.epochs));
         let log_end = Rc::new(LogEnd::new(disk.clone(), paths.identity()));
@@ -197,6 +201,7 @@ impl<D: Disk> MemberStore<D> {
             epochs,
             log_end,
             lists: RefCell::new(KnownLists::new(committed_members)),
+            is_copy,
             own,
             files,
         };
@@ -270,6 +275,9 @@ impl<D: Disk> MemberStore<D> {
             .save(&self.disk, &self.own, EpochRecord { epochs, generation })
             .await;
         saved.map_err(MemberStoreError::Register)?;
+        if epochs.are_adopted() && self.is_copy.take() {
+            stamp::write(&self.disk, &self.paths()).await;
+        }
 
         if !adopt {
             return Ok(None);

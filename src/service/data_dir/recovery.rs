@@ -233,8 +233,15 @@ async fn recover_with<H: Host>(
         match open::<H>(&H::disk(), advice, &mut identity_file, mode).await {
             Ok((store, mut tree, cost)) => {
                 check_and_record::<H>(&disk, advice, identity_file, &store, &mut tree).await?;
-                // The data of a standalone server gets its epochs only now.
-                let standing = standing.after_saving(store.epochs(), false);
+                stamp::warn_if_copied(&disk, paths, tree.last_zxid());
+                // A copy stays one until it has adopted a leader's history, however often it restarts.
+                let standing = if standing == Standing::Copied {
+                    standing
+                } else {
+                    stamp::write(&disk, paths).await;
+                    // The data of a standalone server gets its epochs only now.
+                    Standing::of(store.epochs())
+                };
                 return Ok(Recovery::new((store, tree, cost), standing));
             }
             Err(error) => findings.add_load_error(error)?,
@@ -321,10 +328,7 @@ async fn record_identity<D: Disk>(
         owner_file.save(disk, owner).await?;
     }
 
-    identity_file.save(disk, identity).await?;
-    stamp::warn_if_copied(disk, paths, last);
-    stamp::write(disk, paths).await;
-    Ok(())
+    identity_file.save(disk, identity).await
 }
 
 /// Loads the state and opens its log.

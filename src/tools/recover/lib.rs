@@ -163,7 +163,7 @@ async fn check_others(
         .map(|(sid, answer)| (sid, Report::new(answer, own_data, position)))
         .collect();
 
-    let own_vote = (!survivor.is_repaired).then_some(membership.my_id);
+    let own_vote = survivor.counts.then_some(membership.my_id);
     if let Some(objection) = report::objection(own_vote, lists, &others) {
         return Err(refused(&objection));
     }

@@ -10,6 +10,7 @@ use ids::{Millis, Sid};
 
 use super::{Election, ElectionAction};
 use crate::config::EnsembleConfig;
+use crate::origin::HeldData;
 use crate::standing::{Lineage, Relation, relate};
 use crate::vote::{Notification, PeerState, QUERY_EPOCH};
 
@@ -60,6 +61,11 @@ impl Election {
         self.foreign_voters.remove(&from);
         if self.is_foreign(notification) && self.electorate.is_voter(from) {
             self.foreign_voters.insert(from);
+        }
+        self.empty_voters.remove(&from);
+        let is_empty = notification.vote.is_abstention() && notification.holds == HeldData::Nothing;
+        if is_empty && self.electorate.is_voter(from) {
+            self.empty_voters.insert(from);
         }
         self.note_survivor(from, notification, now, out);
 

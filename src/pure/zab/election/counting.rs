@@ -15,6 +15,7 @@ use ids::{Millis, Sid};
 
 use super::{Election, ElectionAction, Outcome, PREMATURE_DECISIONS_MAX, RunningElection};
 use crate::origin::{EnsembleId, HeldData};
+use crate::standing::Standing;
 use crate::vote::{CountedVote, Notification, PeerState, VERSION_WITHOUT_EPOCH, Vote};
 
 impl Election {
@@ -144,9 +145,8 @@ impl Election {
         }
         running.established.insert(from, theirs);
 
-        // The tally of our round includes this server's own vote. That vote must not decide anything while this server
-        // has no data and waits for voters that may have some, so the tally is not used then.
-        let may_use_round = is_our_round && !self.awaits_voters;
+        // The tally of our round includes this server's own vote.
+        let may_use_round = is_our_round && self.may_count_itself();
         let Some(running) = &self.running else { return };
         let has_won_our_round = may_use_round && self.has_established_quorum(&theirs, &running.received);
         let has_followers = self.has_established_quorum(&theirs, &running.established);
@@ -225,9 +225,24 @@ impl Election {
 
         let decide_at = *running.decide_at.get_or_insert(now.plus(self.settings.final_wait_ms));
         let skips_wait = self.premature_decisions < PREMATURE_DECISIONS_MAX && self.is_unanimous();
-        if !self.awaits_voters && (skips_wait || now >= decide_at) {
+        if self.may_count_itself() && (skips_wait || now >= decide_at) {
             self.decide(self.proposal, out);
         }
+    }
+
+    /// Returns whether this server's own vote may decide the election. A blank server first waits for an answer from
+    /// every voter, and a copy for their votes.
+    pub(super) fn may_count_itself(&self) -> bool {
+        !self.awaits_voters && (self.standing != Standing::Copied || self.is_unopposed())
+    }
+
+    /// Returns whether every voter supports our proposal, or has no data.
+    fn is_unopposed(&self) -> bool {
+        let Some(running) = &self.running else { return false };
+        let mine = self.own_vote();
+        let is_in_favour = |sid: &Sid| running.received.get(sid).is_some_and(|vote| supports(vote, &mine));
+        let mut voters = self.electorate.voters().iter();
+        voters.all(|sid| is_in_favour(sid) || self.empty_voters.contains(sid))
     }
 
     /// Returns whether the proposed leader is reachable, and every reachable voter runs Ringkeeper and supports our
@@ -235,12 +250,8 @@ impl Election {
     fn is_unanimous(&self) -> bool {
         let Some(running) = &self.running else { return false };
         let mine = self.own_vote();
-        let supports = |vote: &CountedVote| {
-            let has_decided = vote.state != PeerState::Looking && vote.round == mine.round;
-            vote.agrees(&mine) || (has_decided && vote.vote.leader == mine.vote.leader)
-        };
         let needs_no_wait = |sid: &Sid| match running.received.get(sid) {
-            Some(vote) if supports(vote) => vote.is_ringkeeper,
+            Some(vote) if supports(vote, &mine) => vote.is_ringkeeper,
             _ => self.unreachable.contains(sid),
         };
 
@@ -264,13 +275,14 @@ impl Election {
     /// Ends the election with `vote` as the winner.
     fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionAction>) {
         let leader = vote.leader().expect("only votes for voters are counted");
+        let is_unopposed = self.proposal.is_for(leader) && self.is_unopposed();
         self.current_vote = vote;
         self.current_round = self.round;
         self.state = self.state_under(leader);
         if leader == self.me {
             self.add_dependent_voters_to_waiters();
         }
-        self.outcome = self.running.take().map(|running| running.outcome(leader));
+        self.outcome = self.running.take().map(|running| running.outcome(leader, is_unopposed));
 
         out.push(ElectionAction::Elected {
             leader,
@@ -285,11 +297,12 @@ impl Election {
 
 impl RunningElection {
     /// Returns what the counted votes show about the winner, `leader`.
-    fn outcome(&self, leader: Sid) -> Outcome {
+    fn outcome(&self, leader: Sid, is_unopposed: bool) -> Outcome {
         let mut outcome = Outcome {
             supporters: BTreeSet::new(),
             is_ringkeeper: false,
             is_zookeeper: false,
+            is_unopposed,
         };
         for (&voter, counted) in self.established.iter().chain(&self.received) {
             if counted.vote.is_for(leader) {
@@ -302,4 +315,10 @@ impl RunningElection {
         }
         outcome
     }
+}
+
+/// Returns whether `vote` is the same as `mine`, or its sender has already decided for that leader in the same round.
+fn supports(vote: &CountedVote, mine: &CountedVote) -> bool {
+    let has_decided = vote.state != PeerState::Looking && vote.round == mine.round;
+    vote.agrees(mine) || (has_decided && vote.vote.leader == mine.vote.leader)
 }

@@ -25,7 +25,7 @@ impl Election {
         let Some(running) = &self.running else { return false };
         let vote = &notification.vote;
         let leads = notification.state == PeerState::Leading && vote.is_for(from);
-        if !leads || self.awaits_voters || !self.shares_data_with(from, notification) {
+        if !leads || !self.may_count_itself() || !self.shares_data_with(from, notification) {
             return false;
         }
 

@@ -72,17 +72,23 @@ impl Candidate {
         }
     }
 
-    /// Returns what this member knows about the next term before it has heard the leader.
-    pub(crate) fn occasion(&self) -> Occasion {
+    /// Returns what the `election` has shown about the next term, before this member has heard the leader.
+    pub(crate) fn occasion(&self, election: &Election) -> Occasion {
         Occasion {
             may_found: self.founding.may_found(),
+            is_unopposed: election.outcome().is_some_and(|outcome| outcome.is_unopposed),
             ..Occasion::default()
         }
     }
 
-    /// Returns whether this member starts an election without a vote.
+    /// Returns whether this member starts an election without a vote, because no result could make it count.
     pub(crate) fn abstains(&self, local: &LocalState) -> bool {
-        !local.standing().counts(self.occasion())
+        let best_case = Occasion {
+            may_found: self.founding.may_found(),
+            is_unopposed: true,
+            ..Occasion::default()
+        };
+        !local.standing().counts(best_case)
     }
 
     /// Returns what the other voters have reported about their data.

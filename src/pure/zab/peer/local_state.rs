@@ -166,6 +166,7 @@ impl LocalState {
 
         let previous = self.standing;
         self.standing = previous.after_saving(epochs, adopt);
+        Probe::CopyCountsAgain.reach_if(previous == Standing::Copied && self.standing != previous);
         if previous.is_damaged() && !self.standing.is_damaged() {
             Probe::MemberHealed.reach();
             out.push(Action::LogEvent(ZabEvent::Healed));

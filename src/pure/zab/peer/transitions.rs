@@ -470,7 +470,7 @@ impl Peer {
             wants_snapshot,
             first_counter: self.first_counter,
             standing: self.standing(),
-            occasion: self.candidate.occasion(),
+            occasion: self.candidate.occasion(&self.election),
             connect_delay_ms,
         };
         let mut learner = Learner::new(init, limits, now, out);

@@ -21,6 +21,8 @@ pub enum Wait {
     Survivor,
     /// This member or the one named was restored after the other had joined the restored ensemble.
     MembersRestoredBefore(Sid),
+    /// It is a copy, and needs the votes of all voters, or a leader that the others elect.
+    AllVoters,
     /// It is damaged, and needs a leader's state.
     Healing(Damage),
 }

@@ -17,6 +17,8 @@ pub struct Evidence {
     pub has_run_standalone: bool,
     /// Whether `repair` has changed the log of a member.
     pub is_repaired: bool,
+    /// Whether the files were copied, and the member has not adopted a leader's history since.
+    pub is_copy: bool,
     /// What the files have lost, if anything.
     pub damage: Option<Damage>,
 }
@@ -81,7 +83,10 @@ pub fn assess(evidence: Evidence) -> Result<Standing, Refusal> {
 
     // Restored data exists nowhere else until a leader has sent it to others.
     let can_heal = role == Role::Dispensable && has_had_leader && !standing.is_seed();
+    // The other standings already assume that the member has forgotten something.
+    let relies_on_memory = matches!(standing, Standing::Intact | Standing::Founder | Standing::Pledged(_));
     match damage {
+        None if has_peers && evidence.is_copy && relies_on_memory => Ok(Standing::Copied),
         None => Ok(standing),
         Some(damage) if can_heal => Ok(Standing::Damaged(damage)),
         Some(damage) => Err(Refusal::CannotHeal(damage)),

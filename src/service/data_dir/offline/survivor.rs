@@ -11,7 +11,7 @@ use storage::DirLock;
 use tree::tree::Tree;
 use zab::electorate::Electorate;
 use zab::outbox::Epochs;
-use zab::standing::{Damage, Refusal, Standing, assess};
+use zab::standing::{Damage, Occasion, Refusal, Standing, assess};
 
 use crate::host::Host;
 use crate::member_list;
@@ -31,8 +31,9 @@ pub struct Survivor<H: Host> {
     pub nodes: usize,
     /// The member lists with which it would start.
     pub electorate: Electorate,
-    /// Whether it has been repaired, and so cannot vote.
-    pub is_repaired: bool,
+    /// Whether its vote would count without a recovery.
+    pub counts: bool,
+    is_repaired: bool,
     store: MemberStore<H::Disk>,
     _locks: Vec<DirLock>,
 }
@@ -77,6 +78,7 @@ impl<H: Host> Survivor<H> {
             last: tree.last_zxid(),
             nodes: tree.node_count(),
             electorate,
+            counts: !evidence.is_repaired && standing.is_ok_and(|standing| standing.counts(Occasion::default())),
             is_repaired: evidence.is_repaired,
             store,
             _locks: locks,

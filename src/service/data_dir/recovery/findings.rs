@@ -10,7 +10,7 @@ use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch, ShortLog};
 use super::load_error::LoadError;
-use super::{epochs, standalone_run};
+use super::{epochs, stamp, standalone_run};
 use crate::member_list;
 use crate::member_store::peek_members;
 
@@ -57,6 +57,7 @@ impl Findings {
             epochs: epochs::peek(disk, paths).unwrap_or_default(),
             has_run_standalone: standalone_run::has_own_writes(disk, paths, known).await,
             is_repaired: known.is_some_and(|known| known.awaits_healing(paths.generation)),
+            is_copy: stamp::is_copied(disk, paths),
             damage: loss.as_ref().map(Loss::damage),
         };
         Ok(Findings { evidence, loss })

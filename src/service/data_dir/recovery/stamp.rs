@@ -1,4 +1,8 @@
-//! The file `stamp`, by which a server notices that its data directory is a copy.
+//! The file `stamp`, by which a server notices that its data directory is a copy. It contains its own creation time,
+//! which a copy of the file does not keep.
+//!
+//! Invariant: a directory that was not copied is never taken for a copy. Some file systems record no creation times, and
+//! may give a file another inode number at each mount, so copies are not noticed there.
 
 use std::io;
 use std::path::Path;
@@ -9,14 +13,18 @@ use storage::disk::Metadata;
 
 use super::data_paths::DataPaths;
 
-/// Returns whether the data directory was copied since a server last started in it.
+/// The lowest number that is a creation time, in nanoseconds since 1970. It is in 2001. Some file systems report 0
+/// instead of no time, and the stamps of version 0.6.0 can have an inode number.
+const TIME_MIN_NS: u128 = 1_000_000_000_000_000_000;
+
+/// Returns whether the data directory was copied since it was stamped.
 pub(crate) fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
     let path = paths.stamp();
-    match (disk.read_text(&path), disk.metadata(&path).map(creation_time)) {
-        // A stamp without its line break was not written completely.
-        (Ok(recorded), Ok(actual)) => recorded.ends_with(b"\n") && recorded != actual.as_bytes(),
-        _ => false,
-    }
+    let recorded = disk.read_text(&path).ok().and_then(|text| parse(&text));
+    let actual = disk.metadata(&path).ok().and_then(creation_time);
+    recorded
+        .zip(actual)
+        .is_some_and(|(recorded, actual)| recorded != actual)
 }
 
 /// Logs a warning if the data directory is a copy. The server starts anyway, because a directory that was moved to
@@ -31,13 +39,11 @@ pub(crate) fn warn_if_copied(disk: &impl Disk, paths: &DataPaths, last: Zxid) {
     }
 }
 
-/// Writes the stamp file, which contains its own creation time. A copy of the file has another creation time, and so
-/// no longer matches its contents.
+/// Stamps the directory, so that it is no longer a copy.
 pub(crate) async fn write(disk: &impl Disk, paths: &DataPaths) {
     let path = paths.stamp();
 
-    // Ignore a failure, because a server must also start on a full disk. Without a stamp, a later copy of this
-    // directory is not recognised as a copy, and is checked as strictly as its original.
+    // Ignore a failure, because a server must also start on a full disk.
     if let Err(error) = try_to_write(disk, &path).await {
         tracing::debug!(path = %path.display(), "cannot write the stamp: {error}");
     }
@@ -47,20 +53,54 @@ async fn try_to_write(disk: &impl Disk, path: &Path) -> io::Result<()> {
     if disk.metadata_async(path).await.is_err() {
         disk.write_text(path, "").await?;
     }
-    let created = creation_time(disk.metadata_async(path).await?);
+    let Some(created) = creation_time(disk.metadata_async(path).await?) else {
+        return Ok(());
+    };
+    let recorded = disk.read_text_async(path).await.ok().and_then(|text| parse(&text));
+    if recorded == Some(created) {
+        return Ok(());
+    }
+    disk.write_text(path, &format!("{created}\n")).await?;
 
-    let recorded = disk.read_text_async(path).await;
-    if !recorded.is_ok_and(|recorded| recorded == created.as_bytes()) {
-        disk.write_text(path, &created).await?;
+    // A file system that makes up creation times may report that of the last change.
+    if creation_time(disk.metadata_async(path).await?) != Some(created) {
+        disk.write_text(path, "").await?;
     }
     Ok(())
 }
 
-/// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
-fn creation_time(metadata: Metadata) -> String {
-    let mark = match metadata.created {
-        Some(time) => time.as_nanos(),
-        None => metadata.inode.into(),
-    };
-    format!("{mark}\n")
+/// Returns the time in a stamp. One without its line break was not written completely.
+fn parse(text: &[u8]) -> Option<u128> {
+    let time = str::from_utf8(text).ok()?.strip_suffix('\n')?.parse().ok()?;
+    (time >= TIME_MIN_NS).then_some(time)
+}
+
+fn creation_time(metadata: Metadata) -> Option<u128> {
+    let time = metadata.created?.as_nanos();
+    (time >= TIME_MIN_NS).then_some(time)
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::MemDisk;
+    use storage::mem::block_on;
+
+    use super::*;
+
+    /// Regression: an inode number, which some file systems change at each mount, made a plain restart look like a copy.
+    #[test]
+    fn only_another_creation_time_shows_a_copy() {
+        let disk = MemDisk::without_history();
+        let paths = DataPaths::in_one("/data".into());
+        block_on(disk.create_dir(&paths.base)).unwrap();
+        block_on(write(&disk, &paths));
+        assert!(!is_copied(&disk, &paths));
+
+        let another_time = "1700000000000000000\n";
+        let inode = "131075\n";
+        for (stamp, is_copy) in [(another_time, true), (another_time.trim_end(), false), (inode, false)] {
+            block_on(disk.write_text(&paths.stamp(), stamp)).unwrap();
+            assert_eq!(is_copied(&disk, &paths), is_copy, "{stamp}");
+        }
+    }
 }

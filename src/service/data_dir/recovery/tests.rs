@@ -185,7 +185,8 @@ async fn alter(config: &Config, fault: Fault, last_use: LastUse) {
 async fn start(config: &Config) -> String {
     let mode = WriteMode::dense(Strategy::Buffered);
     match recover_or_heal::<OsHost>(config, &DataPaths::new(config), mode).await {
-        Ok(recovery) if recovery.store.is_damaged() => "heals".to_owned(),
+        Ok(recovery) if recovery.standing.is_damaged() => "heals".to_owned(),
+        Ok(recovery) if recovery.standing == Standing::Copied => "copied".to_owned(),
         Ok(_) => "runs".to_owned(),
         Err(error) if error.is_permanent() => "exits".to_owned(),
         Err(error) => panic!("{error}"),

@@ -42,6 +42,11 @@ pub(super) fn explain(wait: &Wait) -> String {
              the lost members had are then lost",
             names(&[*late])
         ),
+        Wait::AllVoters => format!(
+            "this member's files are a copy, and may be older than those that they have replaced. Its vote counts only if \
+             all voters are present and none is damaged, or once it has joined a leader that the others elect. Start all \
+             voters. If that is impossible, {RECOVER}"
+        ),
         Wait::Healing(damage) => format!(
             "this member's data is damaged ({}), so it does not vote until it has fetched the state from a leader that \
              the other members elect. Start them. If too few of them have intact data, {RECOVER}. A member with \
