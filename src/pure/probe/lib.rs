@@ -233,8 +233,6 @@ probes! {
     // Healing and the scrubber
     /// A member cannot load its state, and starts without it.
     MemberStartsDamaged,
-    /// A member starts with a log that may have the writes of a standalone run.
-    MemberReturnsFromStandalone,
     /// A damaged member adopts a leader's snapshot, and may vote again.
     MemberHealed,
     /// A member whose files are a copy adopts a leader's history.

@@ -44,8 +44,6 @@ pub enum Damage {
     ShortLog,
     /// `repair` has removed a part of the log.
     Repaired,
-    /// The log has the writes of a standalone run.
-    RanStandalone,
     /// The tree differs from a quorum's.
     Diverged,
 }

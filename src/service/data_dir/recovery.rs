@@ -31,7 +31,6 @@ pub mod repair;
 pub(crate) mod replay;
 pub(crate) mod short_copy;
 pub(crate) mod stamp;
-pub(crate) mod standalone_run;
 pub(crate) mod zookeeper_files;
 pub mod zookeeper_watch;
 
@@ -259,7 +258,6 @@ async fn check_and_record<H: Host>(
 ) -> Result<(), RunError> {
     if advice.config.membership.is_none() {
         let known = identity_file.identity.clone().unwrap_or_default();
-        standalone_run::record_start(disk, advice.paths, &known, tree.last_zxid()).await;
         prepare_standalone(advice, &known, store, tree).await?;
     } else if let Some(members) = copy::members_to_dial(disk, advice.config, tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
@@ -381,10 +379,7 @@ async fn start_empty<H: Host>(
     damage: Damage,
     findings: &Findings,
 ) -> Result<Recovery<H::Disk>, RunError> {
-    if damage == Damage::RanStandalone {
-        standalone_run::keep_files(&H::disk(), advice.paths).await?;
-    }
-    let cause = findings.describe(damage, advice.paths);
+    let cause = findings.describe(advice.paths);
     tracing::error!(
         "this member's data is damaged: {cause}. It fetches the state from a leader that the other members elect, and \
          does not vote or serve until then"

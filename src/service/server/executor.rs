@@ -288,16 +288,9 @@ impl<H: Host> ExecutorState<H> {
     ) -> Result<RecoveredMember, RunError> {
         let config = &self.context.config;
         let mut committed = None;
-        if config.membership.is_none() {
-            // Only a member has ever had the file with the epochs. Its member list stays, because the configuration
-            // with which it returns may be stale.
-            if disk.exists(&self.paths.register()) {
-                tracing::warn!("{}", status::text::LEFT_ENSEMBLE);
-                self.context.shared.observations.set_left_ensemble();
-            }
-        } else if config.ensemble.reconfig_enabled {
+        if config.membership.is_some() && config.ensemble.reconfig_enabled {
             committed = store.committed_members().await?;
-        } else {
+        } else if config.membership.is_some() {
             store.remove_members().await?;
         }
 

@@ -12,7 +12,6 @@ pub struct Observations {
     lost_histories: AtomicU64,
     replica_ticks: AtomicU64,
     has_proxy: AtomicBool,
-    has_left_ensemble: AtomicBool,
     wait: Mutex<Option<String>>,
 }
 
@@ -56,16 +55,6 @@ impl Observations {
     /// Records that the replica runs its timers.
     pub fn count_replica_tick(&self) {
         self.replica_ticks.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Returns whether this server is standalone, but its data is that of a member.
-    pub fn has_left_ensemble(&self) -> bool {
-        self.has_left_ensemble.load(Ordering::Relaxed)
-    }
-
-    /// Records that this standalone server has loaded a member's data.
-    pub fn set_left_ensemble(&self) {
-        self.has_left_ensemble.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether a proxy has connected since startup. From then on, the frontends keep recent results for

@@ -19,8 +19,6 @@ pub struct StatusReport {
     pub mode: Mode,
     /// Why the server refuses writes, if it does.
     pub write_refusal: Option<WriteRefusal>,
-    /// Whether the server is standalone, but its data is that of a member.
-    pub has_left_ensemble: bool,
     /// The summary that `srvr` prints.
     pub summary: ServerSummary,
     /// Time since the server entered its current mode, ms.

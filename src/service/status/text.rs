@@ -21,11 +21,6 @@ pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving 
 pub const INCOMPLETE: &str =
     "This output is incomplete: the server is overloaded or has changed its mode. Try again.\n";
 
-/// The warning of a standalone server whose data is that of a member.
-pub const LEFT_ENSEMBLE: &str = "this standalone server has the data of an ensemble member, and its writes are not \
-    replicated; if zoo.cfg has lost its server.N lines, restore them and restart it, which sets its own writes \
-    aside; if it is meant to be standalone, stop it and run `ringkeeper detach`";
-
 /// What the output depends on besides the report.
 #[derive(Clone, Copy, Debug)]
 pub struct TextOptions {
@@ -55,10 +50,7 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
     } else {
         ""
     };
-    let mut notes = [lagging_members(status).as_str(), draining, &write_refusal(status)].concat();
-    if status.has_left_ensemble {
-        notes += &format!("Warning: {LEFT_ENSEMBLE}\n");
-    }
+    let notes = [lagging_members(status).as_str(), draining, &write_refusal(status)].concat();
     let text = match command {
         FourLetterCommand::Srvr => report::srvr(&status.summary) + &notes,
         FourLetterCommand::Stat => report::stat(&status.summary, &connections(status)) + &notes,

@@ -53,6 +53,10 @@ impl Role {
 /// Why a server must not start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
+    /// It has the data of a member, but no member list. It would serve beside its ensemble.
+    LostMemberList,
+    /// Its log may have the writes of a standalone run, under the same zxids as the ensemble's.
+    RanStandalone,
     /// Its state is unusable, and no leader could replace it.
     CannotHeal(Damage),
 }
@@ -73,9 +77,14 @@ pub fn assess(evidence: Evidence) -> Result<Standing, Refusal> {
         Standing::Seed(seed) => !seed.is_recovered(),
         _ => has_had_leader,
     };
-    let damage = if has_peers && evidence.has_run_standalone && shares_history {
-        Some(Damage::RanStandalone)
-    } else if has_peers && evidence.is_repaired {
+    if has_peers && evidence.has_run_standalone && shares_history {
+        return Err(Refusal::RanStandalone);
+    }
+    if role == Role::Standalone && !evidence.has_run_standalone && !epochs.are_blank() {
+        return Err(Refusal::LostMemberList);
+    }
+
+    let damage = if has_peers && evidence.is_repaired {
         evidence.damage.or(Some(Damage::Repaired))
     } else {
         evidence.damage

@@ -11,7 +11,7 @@ use storage::DirLock;
 use tree::tree::Tree;
 use zab::electorate::Electorate;
 use zab::outbox::Epochs;
-use zab::standing::{Damage, Occasion, Refusal, Standing, assess};
+use zab::standing::{Occasion, Refusal, assess};
 
 use crate::host::Host;
 use crate::member_list;
@@ -65,8 +65,7 @@ impl<H: Host> Survivor<H> {
             return Err(findings.refuse(Refusal::CannotHeal(damage), advice));
         }
         let standing = assess(evidence);
-        if let Ok(Standing::Damaged(Damage::RanStandalone)) | Err(Refusal::CannotHeal(Damage::RanStandalone)) = standing
-        {
+        if standing == Err(Refusal::RanStandalone) {
             tracing::warn!(
                 "this member has run standalone. Recovering it keeps its writes from that time, and loses every write \
                  that the ensemble made meanwhile, even if the other members report lower zxids"

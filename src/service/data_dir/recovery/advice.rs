@@ -131,15 +131,25 @@ impl DirAdvice<'_> {
         )
     }
 
+    /// Returns the message for a standalone server that has a member's data.
+    pub(crate) fn on_lost_member_list(self) -> String {
+        format!(
+            "{} holds the data of an ensemble member, but the configuration is that of a standalone server, which would \
+             serve beside that ensemble. If zoo.cfg has lost its server.N lines, put them back; a single line also needs \
+             standaloneEnabled=false. To make this an independent server, which cannot rejoin with this data: {}",
+            self.config.local.data_dir.display(),
+            self.command("detach")
+        )
+    }
+
     /// Returns the message for a member whose log may have the writes of a standalone run.
     pub(crate) fn on_standalone_run(self) -> String {
         format!(
             "the member with the data in {} has run standalone, and its writes from that time could replace the \
-             ensemble's. Start it with `ringkeeper server` while the other voters are a quorum, and it fetches their \
-             state. If they are too few, or its data was just restored, stop all members, run `ringkeeper recover` on \
-             the one whose data is to be kept, and start the others without data. To move this member's data aside: {}",
+             ensemble's. To keep this data, stop all members, run `ringkeeper recover` on this one, and start the others \
+             without data{}",
             self.config.local.data_dir.display(),
-            self.move_data_aside()
+            self.resync_suffix()
         )
     }
 

@@ -4,7 +4,6 @@
 //! <base>/committed-members          the member list in effect; only with reconfigEnabled
 //! <base>/epochs                     register of epochs; exists once the server has been an ensemble member
 //! <base>/identity                   which member owns the data, and which log belongs to it
-//! <base>/left-ensemble              where the log ended when a member's data last began to run standalone
 //! <base>/member-list[.*]            the configured member lists, to detect edits; only with reconfigEnabled
 //! <base>/stamp                      detects whether the directory was copied since the last start
 //! <base>/within-data-limit          exists if the data has been under ringkeeper.dataMemoryMb=auto
@@ -41,7 +40,7 @@ pub(crate) const COMMITTED_MEMBERS: &str = "committed-members";
 /// Why the files of a replaced generation are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptFor {
-    /// It has the writes of a standalone run.
+    /// It has the writes of a standalone run. Only version 0.6.0 has marked generations for this reason.
     StandaloneRun,
     /// It has committed writes that the leader lacked.
     LostWrites,
@@ -155,11 +154,6 @@ impl DataPaths {
     /// Returns the directory with the transactions that truncations have removed.
     pub fn truncated(&self) -> PathBuf {
         self.base.join("truncated")
-    }
-
-    /// Returns the file that records where the log ended when a member's data began to run standalone.
-    pub(crate) fn left_ensemble(&self) -> PathBuf {
-        self.base.join("left-ensemble")
     }
 
     /// Returns the register file with the epochs and the generation number. All generations share it.

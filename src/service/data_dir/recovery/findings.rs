@@ -10,7 +10,7 @@ use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch, ShortLog};
 use super::load_error::LoadError;
-use super::{epochs, stamp, standalone_run};
+use super::{epochs, stamp};
 use crate::member_list;
 use crate::member_store::peek_members;
 
@@ -55,7 +55,7 @@ impl Findings {
         let evidence = Evidence {
             role: role(disk, config, paths),
             epochs: epochs::peek(disk, paths).unwrap_or_default(),
-            has_run_standalone: standalone_run::has_own_writes(disk, paths, known).await,
+            has_run_standalone: known.is_some_and(|known| known.is_of_standalone(paths.generation)),
             is_repaired: known.is_some_and(|known| known.awaits_healing(paths.generation)),
             is_copy: stamp::is_copied(disk, paths),
             damage: loss.as_ref().map(Loss::damage),
@@ -79,7 +79,8 @@ impl Findings {
     /// Returns the error that explains `refusal`, with the next step.
     pub(crate) fn refuse(self, refusal: Refusal, advice: DirAdvice<'_>) -> RunError {
         let text = match (refusal, self.loss) {
-            (Refusal::CannotHeal(Damage::RanStandalone), _) => advice.on_standalone_run(),
+            (Refusal::LostMemberList, _) => advice.on_lost_member_list(),
+            (Refusal::RanStandalone, _) => advice.on_standalone_run(),
             (Refusal::CannotHeal(_), None) => advice.on_repaired(),
             (Refusal::CannotHeal(_), Some(Loss::LogGone)) => advice.on_mismatch(&DirMismatch::LogGone),
             (Refusal::CannotHeal(_), Some(Loss::ShortLog(short_log))) => advice.on_short_log(short_log),
@@ -88,12 +89,11 @@ impl Findings {
         RunError::DataDirectory(text.into())
     }
 
-    /// Describes `damage` without advice, for a member that heals.
-    pub(crate) fn describe(&self, damage: Damage, paths: &DataPaths) -> String {
+    /// Describes the damage without advice, for a member that heals.
+    pub(crate) fn describe(&self, paths: &DataPaths) -> String {
         let log = paths.log();
         let log = log.display();
         match &self.loss {
-            _ if damage == Damage::RanStandalone => standalone_run::describe(paths),
             None => "it has been repaired, and may lack writes that it has acknowledged".to_owned(),
             Some(Loss::LogGone) => format!("{log} has no log segment"),
             Some(Loss::ShortLog(ShortLog { last, recorded })) => {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! It is stored little-endian in a register. The `identity` file next to the data is authoritative. If the log has a
-//! separate directory, an `owner` file there records where the data was, for use in messages only.
+//! separate directory, an `owner` file there records which data directory uses that log.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -68,6 +68,12 @@ impl Identity {
     pub(crate) fn reached_as_member(&self, generation: u64) -> Zxid {
         let applies = self.member.is_some() && self.log.is_some_and(|log| log.generation == generation);
         if applies { self.reached } else { Zxid::ZERO }
+    }
+
+    /// Returns whether the last server to use `generation` was standalone. After a member has adopted a leader's state,
+    /// the identity names the previous generation until it is next saved.
+    pub(crate) fn is_of_standalone(&self, generation: u64) -> bool {
+        self.member.is_none() && self.log.is_none_or(|log| log.generation == generation)
     }
 
     /// Returns whether the member must not vote with the log of `generation`, because it has been repaired.

@@ -230,7 +230,6 @@ impl<'a> Reporter<'a> {
             is_complete: query.missing == 0,
             mode: self.context.mode,
             write_refusal,
-            has_left_ensemble: self.context.shared.observations.has_left_ensemble(),
             summary: self.summary(query),
             uptime_ms: self.uptime_ms(now),
             sessions: tree.sessions().len(),

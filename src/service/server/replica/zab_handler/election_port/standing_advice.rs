@@ -61,7 +61,6 @@ fn cause(damage: Damage) -> &'static str {
         Damage::Unreadable => "a file is corrupt or missing",
         Damage::ShortLog => "its log has lost its end",
         Damage::Repaired => "it has been repaired",
-        Damage::RanStandalone => "it has run standalone",
         Damage::Diverged => "its tree differs from a quorum's",
     }
 }
