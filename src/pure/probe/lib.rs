@@ -237,6 +237,8 @@ probes! {
     MemberHealed,
     /// A member whose files are a copy adopts a leader's history.
     CopyCountsAgain,
+    /// A member hears that another has been recovered without it.
+    MemberLearnsOfSuccessor,
     /// The scrubber fails to verify a snapshot.
     ScrubberFindsDamagedSnapshot,
     /// The scrubber closes the active segment, because it is damaged.

@@ -222,6 +222,7 @@ impl Peer {
         let founding = self.candidate.founding();
         match self.standing() {
             Standing::Damaged(damage) => Some(Wait::Healing(damage)),
+            Standing::Replaced(successor) => Some(Wait::Wipe(successor)),
             _ if !self.is_looking() => None,
             _ if let Some((first, second)) = self.election.rival_survivors() => {
                 Some(Wait::ChoiceOfSurvivor(first, second))

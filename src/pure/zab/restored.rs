@@ -18,6 +18,9 @@
 //! ```text
 //! bits 63..48 MARK    bits 47..20 hash of the restored state    bits 19..0 zero in a seed, random afterwards
 //! ```
+//!
+//! Instead of the hash, a recovery seed has bits 47..36 of the survivor's previous id, and 16 random bits. The members
+//! that were left behind thus recognise their successor, and mistake one in 4,096 other recovered ensembles for it.
 
 use ids::{Epoch, Zxid};
 
@@ -53,6 +56,8 @@ const RECOVERY_MARK: u64 = 0x5afe;
 const PROMISE_MARK: u64 = 0x5af0;
 const MARK_SHIFT: u32 = 48;
 const BELOW_MARK_MASK: u64 = (1 << MARK_SHIFT) - 1;
+/// The bits of an id that a recovery keeps.
+const INHERITED_MASK: u64 = 0xfff << 36;
 /// The number of low bits that are zero in a seed.
 const RANDOM_BITS: u32 = 20;
 const RANDOM_MASK: u64 = (1 << RANDOM_BITS) - 1;
@@ -93,6 +98,16 @@ impl EnsembleId {
         self.seed() == Some(self)
     }
 
+    /// Returns whether this ensemble has had a leader, and began with the recovery of a member of `earlier`.
+    pub(crate) fn continues(self, earlier: EnsembleId) -> bool {
+        let has_same_ancestor = (self.to_u64() ^ earlier.to_u64()) & INHERITED_MASK == 0;
+        self.is_recovered() && !self.is_seed() && has_same_ancestor
+    }
+
+    fn inherit_from(self, earlier: EnsembleId) -> EnsembleId {
+        EnsembleId::new((self.to_u64() & !INHERITED_MASK) | (earlier.to_u64() & INHERITED_MASK))
+    }
+
     fn new_seed(mark: u64, hash: u32) -> EnsembleId {
         let hash_bits = (u64::from(hash) << RANDOM_BITS) & BELOW_MARK_MASK;
         EnsembleId::new((mark << MARK_SHIFT) | hash_bits)
@@ -128,9 +143,11 @@ impl Epochs {
     #[must_use]
     pub fn recovered(self, used: Epoch, random: u32) -> Epochs {
         let accepted = skip_epochs(self.accepted.max(used), SURVIVOR_EPOCH_GAP);
+        let seed = EnsembleId::new_seed(RECOVERY_MARK, random);
+        let seed = self.origin.id().map_or(seed, |earlier| seed.inherit_from(earlier));
         Epochs {
             accepted,
-            origin: DataOrigin::Decided(EnsembleId::new_seed(RECOVERY_MARK, random)),
+            origin: DataOrigin::Decided(seed),
             ..self
         }
     }

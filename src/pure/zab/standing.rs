@@ -13,6 +13,8 @@ mod relation;
 pub use evidence::{Evidence, Refusal, Role, assess};
 pub use relation::{Lineage, Relation, relate};
 
+use ids::Sid;
+
 use crate::origin::{DataOrigin, EnsembleId};
 use crate::outbox::Epochs;
 
@@ -33,6 +35,8 @@ pub enum Standing {
     Copied,
     /// Its state is unusable. It keeps its epochs, and asks a leader for a snapshot.
     Damaged(Damage),
+    /// This member of its list was recovered without it, and has led since.
+    Replaced(Sid),
 }
 
 /// Why a member's state is unusable.
@@ -89,7 +93,7 @@ impl Standing {
             // Once the ensemble has had a term, this member may have taken part in it, and have been restored again.
             Standing::Seed(seed) => established.is_none_or(|id| id == seed),
             Standing::Copied => occasion.is_unopposed,
-            Standing::Damaged(_) => false,
+            Standing::Damaged(_) | Standing::Replaced(_) => false,
         }
     }
 
@@ -98,6 +102,7 @@ impl Standing {
     pub fn after_saving(self, epochs: Epochs, has_new_state: bool) -> Standing {
         match self {
             Standing::Damaged(_) if !has_new_state => self,
+            Standing::Replaced(_) => self,
             Standing::Copied if !epochs.are_adopted() => self,
             _ => Standing::of(epochs),
         }
@@ -110,7 +115,7 @@ impl Standing {
 
     /// Returns whether the member's state may be served without a leader.
     pub fn has_usable_state(self) -> bool {
-        !self.is_damaged()
+        !matches!(self, Standing::Damaged(_) | Standing::Replaced(_))
     }
 
     /// Returns whether the member was restored or recovered, and has not had a leader since.
@@ -128,6 +133,7 @@ impl Standing {
             Standing::Seed(_) => "restored",
             Standing::Copied => "copied",
             Standing::Damaged(_) => "damaged",
+            Standing::Replaced(_) => "replaced",
         }
     }
 }

@@ -38,7 +38,7 @@ impl Learner {
             // A leader from before the restore has an older epoch than this member has promised.
             Relation::Unknown | Relation::BeforeOurRestore => return false,
             Relation::RestoredSince => out.push(Action::KeepOldData { leader }),
-            Relation::OurSeed | Relation::Foreign => {
+            Relation::OurSeed | Relation::Successor | Relation::Foreign => {
                 // Only a decided id ends the process. A leader with a tentative id may have been elected by mistake,
                 // and the next election corrects that.
                 if let (Some(ours), Some(theirs)) = (epochs.origin.decided(), leader_origin.decided()) {

@@ -4,11 +4,16 @@
 
 use alloc::collections::BTreeSet;
 
-use ids::Sid;
+use ids::{Millis, Sid};
 
 use super::member::Member;
+use crate::leader::Leader;
 use crate::outbox::{Action, Outbox, ZabEvent};
 use crate::standing::Relation;
+
+/// How often a leader dials the voters that do not follow it. One of them may have been recovered, and may no longer
+/// list the others.
+const SEARCH_INTERVAL_MS: i64 = 10_000;
 
 /// The members that are known to have other data than this one.
 #[derive(Debug, Default)]
@@ -20,6 +25,8 @@ pub(super) struct ForeignData {
     /// The voter that still has the seed from which another voter's id is derived, if the current election has one. It
     /// may have been restored a second time, so the two do not vote together.
     restored_late: Option<Sid>,
+    /// When this member next dials its absent voters, if it leads.
+    search_at: Millis,
 }
 
 impl ForeignData {
@@ -37,7 +44,9 @@ impl ForeignData {
             Relation::Same | Relation::Unknown => return,
             Relation::FromOurSeed => member.id(),
             Relation::OurSeed => from,
-            Relation::BeforeOurRestore | Relation::RestoredSince | Relation::Foreign => return self.report(from, out),
+            Relation::BeforeOurRestore | Relation::RestoredSince | Relation::Successor | Relation::Foreign => {
+                return self.report(from, out);
+            }
         };
         if member.votes() && member.is_other_voter(from) {
             self.restored_late.get_or_insert(late);
@@ -55,8 +64,21 @@ impl ForeignData {
     }
 
     /// Records that an election has ended.
-    pub(crate) fn on_elected(&mut self) {
+    pub(crate) fn on_elected(&mut self, now: Millis) {
         self.restored_late = None;
+        self.search_at = now.plus(SEARCH_INTERVAL_MS);
+    }
+
+    /// Lets a leader dial its absent voters from time to time. They reply with what they have.
+    pub(crate) fn search(&mut self, leader: &Leader, member: &Member, now: Millis, out: &mut Outbox) {
+        if now < self.search_at {
+            return;
+        }
+        self.search_at = now.plus(SEARCH_INTERVAL_MS);
+        let is_present = |sid: &Sid| *sid == member.id() || leader.handlers().any(|(_, handler)| handler.sid == *sid);
+        if !member.electorate().voters().iter().all(is_present) {
+            out.push(Action::ConnectAll);
+        }
     }
 
     /// Logs that `member` has another ensemble's data, unless that was logged before.

@@ -18,7 +18,7 @@ use crate::leader::{Priority, ProgressSource, StepAside};
 use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
 use crate::restored::RECOVERY_EPOCH_GAP;
-use crate::standing::{Damage, Standing};
+use crate::standing::{Damage, Relation, Standing};
 use crate::sync::LogLookup;
 use crate::vote::{Notification, PeerState};
 
@@ -251,20 +251,8 @@ impl Peer {
 
     /// Called when this member's state has turned out to be damaged. Ends its term, or withdraws its vote.
     pub fn on_damage(&mut self, now: Millis, out: &mut Outbox) {
-        self.local.demote(Standing::Damaged(Damage::Diverged));
-        self.mode.forget_successor();
-
         let reason = "this member's data is damaged";
-        match &self.mode {
-            PeerMode::Leading { .. } => self.abandon_term(ZabEvent::Resigns { reason }, now, out),
-            PeerMode::Learning { learner, .. } => {
-                let leader = learner.leader();
-                self.fetch_backoff.on_failure(leader, now);
-                self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
-            }
-            PeerMode::Looking => self.start_election(now, out),
-            PeerMode::Settling(_) => {}
-        }
+        self.demote(Standing::Damaged(Damage::Diverged), reason, now, out);
     }
 }
 
@@ -479,6 +467,12 @@ impl Peer {
     fn note_held_data(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
         let relation = self.election.relation_to(notification);
         self.foreign_data.on_notification(from, relation, &self.member, out);
+        let has_own_data = matches!(self.standing(), Standing::Intact | Standing::Copied);
+        if relation == Relation::Successor && has_own_data && self.member.is_other_member(from) {
+            Probe::MemberLearnsOfSuccessor.reach();
+            let reason = "another member has been recovered without this one";
+            self.demote(Standing::Replaced(from), reason, now, out);
+        }
 
         let was_abstaining = self.candidate.abstains(&self.local);
         self.candidate.note_answer(from, notification, &self.member);
@@ -548,7 +542,10 @@ impl Peer {
         self.leave_unreached_leader(now, out);
 
         match &mut self.mode {
-            PeerMode::Leading { leader, .. } => leader.on_tick(self.local.history(), now, out),
+            PeerMode::Leading { leader, .. } => {
+                leader.on_tick(self.local.history(), now, out);
+                self.foreign_data.search(leader, &self.member, now, out);
+            }
             PeerMode::Learning { learner, .. } => learner.on_tick(now, out),
             PeerMode::Settling(_) | PeerMode::Looking => {}
         }

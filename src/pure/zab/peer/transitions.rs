@@ -20,6 +20,7 @@ use crate::leader::Leader;
 use crate::learner::{Learner, LearnerInit};
 use crate::message::Packet;
 use crate::outbox::{Action, CloseReason, Outbox, ServingState, ZabEvent};
+use crate::standing::Standing;
 
 /// How long the members try to connect to a successor before they hold an election, as a multiple of `suspect_ms`.
 const HANDOVER_TIMEOUT_FACTOR: i64 = 2;
@@ -64,6 +65,22 @@ impl Peer {
         out.push(Action::LogEvent(event));
         self.end_term(None, out);
         self.after_input(now, out);
+    }
+
+    /// Gives this member a standing with which it does not count, and ends its term or withdraws its vote.
+    pub(super) fn demote(&mut self, standing: Standing, reason: &'static str, now: Millis, out: &mut Outbox) {
+        self.local.demote(standing);
+        self.mode.forget_successor();
+        match &self.mode {
+            PeerMode::Leading { .. } => self.abandon_term(ZabEvent::Resigns { reason }, now, out),
+            PeerMode::Learning { learner, .. } => {
+                let leader = learner.leader();
+                self.fetch_backoff.on_failure(leader, now);
+                self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
+            }
+            PeerMode::Looking => self.start_election(now, out),
+            PeerMode::Settling(_) => {}
+        }
     }
 
     /// Resigns if this member is elected but not active, and can no longer get a quorum.
@@ -411,7 +428,10 @@ impl Peer {
     fn begin_term(&mut self, leader: Sid, delay_ms: i64, now: Millis, out: &mut Outbox) {
         assert!(self.is_looking(), "an election ends only while looking");
         self.candidate.on_elected(leader, self.member.limits(), now);
-        self.foreign_data.on_elected();
+        self.foreign_data.on_elected(now);
+        if let Standing::Replaced(successor) = self.standing() {
+            return out.push(Action::KeepOldData { leader: successor });
+        }
         if leader == self.me() {
             return self.begin_leading(now, out);
         }

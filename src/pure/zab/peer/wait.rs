@@ -25,4 +25,6 @@ pub enum Wait {
     AllVoters,
     /// It is damaged, and needs a leader's state.
     Healing(Damage),
+    /// It was replaced when this member was recovered, and must start again without data.
+    Wipe(Sid),
 }

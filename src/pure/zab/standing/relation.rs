@@ -34,7 +34,9 @@ pub enum Relation {
     BeforeOurRestore,
     /// Ours has no id, and is from before the restore with which their ensemble began.
     RestoredSince,
-    /// It has another ensemble's id.
+    /// It comes from a later recovery of our ensemble, and has had a leader since.
+    Successor,
+    /// It has any other id.
     Foreign,
 }
 
@@ -100,6 +102,7 @@ pub fn relate(ours: Lineage, theirs: Lineage) -> Relation {
     match (ours.origin.decided(), theirs.origin.decided()) {
         (Some(own), Some(other)) if other.seed() == Some(own) => Relation::FromOurSeed,
         (Some(own), Some(other)) if own.seed() == Some(other) => Relation::OurSeed,
+        (Some(own), Some(other)) if other.continues(own) && theirs.epoch > ours.epoch => Relation::Successor,
         (Some(_), Some(_)) => Relation::Foreign,
         (Some(own), None) if own.is_restored() && theirs.predates(ours) => Relation::BeforeOurRestore,
         (None, Some(other)) if other.is_restored() && ours.predates(theirs) => Relation::RestoredSince,

@@ -53,6 +53,11 @@ pub(super) fn explain(wait: &Wait) -> String {
              unreadable files first needs `ringkeeper repair`, unless you restore a backup",
             cause(*damage)
         ),
+        Wait::Wipe(successor) => format!(
+            "{} has been recovered without this member, and has served since, so this member neither votes nor serves. \
+             Stop it, move version-2 out of its dataDir and dataLogDir, and add it to that ensemble as a new member",
+            names(&[*successor])
+        ),
     }
 }
 
