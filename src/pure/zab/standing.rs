@@ -59,6 +59,8 @@ pub struct Occasion {
     pub leader: DataOrigin,
     /// Whether the member may start an ensemble without data, and knows of no member that has any.
     pub may_found: bool,
+    /// Whether the election has shown that the leader has no transaction, although it has an ensemble id.
+    pub is_leader_unused: bool,
     /// Whether every voter that has data has voted for the leader, which therefore lacks nothing that any of them has.
     pub is_unopposed: bool,
 }
@@ -86,7 +88,10 @@ impl Standing {
         let is_loss_accepted = established.is_some_and(EnsembleId::is_recovery_seed);
         match self {
             Standing::Intact | Standing::Founder => true,
-            Standing::Blank => is_loss_accepted || (occasion.may_found && established.is_none()),
+            Standing::Blank => {
+                let is_new_ensemble = established.is_none() || occasion.is_leader_unused;
+                is_loss_accepted || (occasion.may_found && is_new_ensemble)
+            }
             Standing::Pledged(seed) => {
                 is_loss_accepted || occasion.leader.id().and_then(EnsembleId::seed) == Some(seed)
             }

@@ -72,10 +72,11 @@ impl Candidate {
         }
     }
 
-    /// Returns what the `election` has shown about the next term, before this member has heard the leader.
-    pub(crate) fn occasion(&self, election: &Election) -> Occasion {
+    /// Returns what the `election` has shown about the term of `leader`.
+    pub(crate) fn occasion(&self, leader: Sid, election: &Election) -> Occasion {
         Occasion {
             may_found: self.founding.may_found(),
+            is_leader_unused: self.founding.is_unused(leader),
             is_unopposed: election.outcome().is_some_and(|outcome| outcome.is_unopposed),
             ..Occasion::default()
         }
@@ -97,8 +98,8 @@ impl Candidate {
     }
 
     /// Records that `from` has answered, and whether it is empty.
-    pub(crate) fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
-        self.founding.note_answer(from, notification, member);
+    pub(crate) fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member, election: &Election) {
+        self.founding.note_answer(from, notification, member, election);
     }
 
     /// Returns whether this member votes without data, and has to wait for a voter that may still report some.

@@ -13,7 +13,7 @@
 //! may replace a lost member whose promises it does not know. A leader with data that needed a founder's vote therefore
 //! skips [`RECOVERY_EPOCH_GAP`] epochs, because the lost members may have used the next ones.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 use ids::{Epoch, Millis, Sid};
 use probe::Probe;
@@ -36,6 +36,8 @@ const GRACE_TIMEOUT_FACTOR: i64 = 6;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Answer {
     Empty,
+    /// It has an ensemble id, but no transaction to protect.
+    Unused,
     MayHaveData,
     /// It runs ZooKeeper, which does not report its data.
     Unreported,
@@ -56,8 +58,8 @@ enum Grace {
 pub(super) struct Founding {
     /// Whether this member may start empty if no other has data.
     may_start_empty: bool,
-    /// The first member known to have data. It is kept if that member disconnects, because its data still exists.
-    data_holder: Option<Sid>,
+    /// The members known to have data. One that disconnects or is wiped stays here, because its data may still exist.
+    data_holders: BTreeSet<Sid>,
     answers: BTreeMap<Sid, Answer>,
     grace: Grace,
     /// The last epoch in which this member has served.
@@ -75,24 +77,32 @@ impl Founding {
 
     /// Returns whether this member may start an ensemble without data, and knows of no member that has any.
     pub(crate) fn may_found(&self) -> bool {
-        self.may_start_empty && self.data_holder.is_none()
+        self.may_start_empty && self.data_holders.is_empty()
     }
 
-    /// Returns the first member that has reported data.
+    /// Returns a member that has reported data.
     pub(crate) fn data_holder(&self) -> Option<Sid> {
-        self.data_holder
+        self.data_holders.first().copied()
     }
 
     /// Records that a voter has answered. Other senders, and members that are no longer voters, are forgotten.
-    pub(crate) fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
-        if notification.holds != HeldData::Nothing && member.is_other_member(from) {
-            self.data_holder.get_or_insert(from);
-        }
+    pub(crate) fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member, election: &Election) {
+        // A member with a leader may have had writes since its vote, unless that vote belongs to the election in which
+        // this member has just taken part.
+        let vote = notification.vote;
+        let is_our_vote = vote == election.proposal() && notification.round == election.round();
         let answer = match notification.holds {
             _ if !notification.is_ringkeeper => Answer::Unreported,
             HeldData::Nothing => Answer::Empty,
+            _ if notification.is_from_unused_member() => Answer::Unused,
+            HeldData::DataOf(_) if vote.zxid == 0 && is_our_vote => Answer::Unused,
             HeldData::Data | HeldData::DataOf(_) => Answer::MayHaveData,
         };
+        if answer == Answer::Unused {
+            self.data_holders.remove(&from);
+        } else if answer == Answer::MayHaveData && member.is_other_member(from) {
+            self.data_holders.insert(from);
+        }
         self.answers.insert(from, answer);
         self.answers.retain(|sid, _| member.electorate().is_voter(*sid));
     }
@@ -153,7 +163,9 @@ impl Founding {
         let accepted = hello.accepted_epoch.to_u32();
         let is_founder = hello.origin == Some(DataOrigin::Founder);
         let is_blank = accepted == 0 || (is_founder && accepted < RECOVERY_EPOCH_GAP);
-        if !is_blank || local.holds() == HeldData::Nothing {
+        // Without a founder, an empty member votes for one without transactions only if no member is lost.
+        let has_lost_nothing = !is_founder && local.is_unused();
+        if !is_blank || local.holds() == HeldData::Nothing || has_lost_nothing {
             return false;
         }
 
@@ -185,6 +197,11 @@ impl Founding {
         let others_suffice = electorate.is_quorum(|sid| is_present(sid) && !self.is_known_empty(sid));
         let has_nothing_to_lose = local.holds() == HeldData::Nothing;
         has_nothing_to_lose || !has_empty_voter || others_suffice
+    }
+
+    /// Returns whether `sid` last reported an ensemble id without any transaction.
+    pub(crate) fn is_unused(&self, sid: Sid) -> bool {
+        self.answers.get(&sid) == Some(&Answer::Unused)
     }
 
     /// Returns whether a voter has answered that runs ZooKeeper. An empty member does not abstain for such a voter.

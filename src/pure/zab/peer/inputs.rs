@@ -473,12 +473,22 @@ impl Peer {
             let reason = "another member has been recovered without this one";
             self.demote(Standing::Replaced(from), reason, now, out);
         }
+        let are_both_unused = self.local.is_unused() && notification.is_from_unused_member();
+        if relation == Relation::Foreign && are_both_unused && self.is_looking() && self.member.is_other_voter(from) {
+            self.local.leave_ensemble();
+            self.refresh_vote();
+            self.start_election(now, out);
+        }
 
         let was_abstaining = self.candidate.abstains(&self.local);
-        self.candidate.note_answer(from, notification, &self.member);
-        if !was_abstaining && self.candidate.abstains(&self.local) {
+        self.candidate
+            .note_answer(from, notification, &self.member, &self.election);
+        let abstains = self.candidate.abstains(&self.local);
+        if abstains && !was_abstaining {
             Probe::EmptyMemberStartsAbstaining.reach();
             self.start_abstaining(now, out);
+        } else if was_abstaining && !abstains && self.is_looking() {
+            self.start_election(now, out);
         }
     }
 

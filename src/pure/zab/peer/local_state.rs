@@ -90,6 +90,18 @@ impl LocalState {
         self.standing = standing;
     }
 
+    /// Returns whether this member is intact, but has no transaction to protect.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.standing == Standing::Intact && self.history.last() == Zxid::ZERO
+    }
+
+    /// Makes an unused member blank, so that it can join another ensemble. Its next promise replaces the saved epochs.
+    pub(crate) fn leave_ensemble(&mut self) {
+        assert!(self.is_unused() && !self.is_disk_busy(), "nothing is lost");
+        self.epochs = Epochs::default();
+        self.standing = Standing::Blank;
+    }
+
     /// Returns the history with which this member votes, unless it abstains.
     pub(crate) fn candidacy(&self) -> Candidacy {
         if self.standing.is_seed() {

@@ -342,7 +342,7 @@ impl Peer {
 
     /// Updates what this member's notifications report. Once it serves, that includes the epoch in which the ensemble
     /// is running (ZOOKEEPER-1732).
-    fn refresh_vote(&mut self) {
+    pub(super) fn refresh_vote(&mut self) {
         if let Some(epoch) = self.mode.serving_epoch() {
             self.election.refresh_epoch(epoch);
             self.election.on_serving();
@@ -442,6 +442,9 @@ impl Peer {
             // then skip to that epoch.
             return out.push(Action::KeepRestoredData { leader });
         }
+        if self.local.is_unused() && self.foreign_data.is_unrelated(leader) && !self.local.is_disk_busy() {
+            self.local.leave_ensemble();
+        }
         self.begin_learning(leader, delay_ms, now, out);
     }
 
@@ -490,7 +493,7 @@ impl Peer {
             wants_snapshot,
             first_counter: self.first_counter,
             standing: self.standing(),
-            occasion: self.candidate.occasion(&self.election),
+            occasion: self.candidate.occasion(leader, &self.election),
             connect_delay_ms,
         };
         let mut learner = Learner::new(init, limits, now, out);
