@@ -66,6 +66,7 @@ use reached::LogEnd;
 use reading::Entries;
 
 pub use generations::Generations;
+pub use kept::LOST_HISTORIES_MAX;
 pub(super) use members::peek_members;
 pub use own_writes::{Comparison, OwnWrites};
 pub use reading::BACKUP_LINK;

@@ -164,6 +164,8 @@ fn each_loss_is_kept_until_the_limit_stops_the_member_from_joining() {
         ensemble.run_for(INIT_LIMIT);
         assert!(!ensemble.status()[0].is_serving);
         ensemble.assert_logged(0, "move its lost-N directories elsewhere");
+        let summary = ensemble.four_letter(0, "srvr");
+        assert!(summary.contains("keeps 8 states with lost writes"), "{summary}");
         for round in 1..=LOST_HISTORIES_MAX {
             assert_kept(&ensemble, 0, &format!("/app/round{round}-3"), "lost-");
         }

@@ -17,7 +17,7 @@ use super::MemberStoreError;
 use crate::recovery::data_paths::{DataPaths, KeptFor};
 
 /// A member that keeps this many states with lost writes accepts no further state from a leader.
-pub(super) const LOST_HISTORIES_MAX: usize = 8;
+pub const LOST_HISTORIES_MAX: usize = 8;
 
 /// Returns how many states other than that in `paths` are kept because they have committed writes that a leader lacked.
 pub(super) async fn lost_histories<D: Disk>(disk: &D, paths: &DataPaths) -> io::Result<usize> {

@@ -9,7 +9,7 @@ use ids::Sid;
 use process::error::RunError;
 use storage::OsDisk;
 use tuning::shell::quoted;
-use zab::standing::{Damage, Evidence, assess};
+use zab::standing::{Damage, Evidence, Role, assess};
 
 use super::copy::OtherMembers;
 use super::data_paths::{DataPaths, is_same_dir};
@@ -330,12 +330,19 @@ impl DirAdvice<'_> {
         command
     }
 
-    /// Returns the advice to fetch the state from the other members, or `None` for a standalone server.
+    /// Returns the advice to take the state from the other members, or `None` if no other can have it.
     pub(crate) fn fetch_from_others(self) -> Option<String> {
-        self.config.membership.as_ref()?;
+        let step = match findings::role(&OsDisk::new(), self.config, self.paths) {
+            Role::Standalone | Role::Sufficient => return None,
+            Role::Dispensable => "let this one fetch its state from them by starting it without data",
+            // An empty member does not vote, so the others would elect no leader.
+            Role::Necessary => {
+                "stop them, run `ringkeeper recover` on the one that is furthest ahead, start that one, and start all \
+                 others without data, this one after"
+            }
+        };
         Some(format!(
-            "if the other members are healthy and up to date, let this one fetch its state from them by starting it \
-             without data: {}",
+            "if the other members are healthy and up to date, {step}: {}",
             self.move_data_aside()
         ))
     }

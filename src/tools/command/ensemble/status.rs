@@ -228,7 +228,9 @@ fn print_warnings(servers: &[Address], responses: &[io::Result<ServerStats>]) {
         if let Some(reason) = write_refusal(stats) {
             errln!("warning: {server} refuses writes: {reason}");
         }
-        if let Some(warning) = &stats.warning {
+        if let Some(warning) = &stats.warning
+            && write_refusal(stats) != Some(warning)
+        {
             errln!("warning: {server}: {warning}");
         }
     }
@@ -247,7 +249,8 @@ fn write_refusal(server: &ServerStats) -> Option<&str> {
     let no_leader = "it has no leader; check that a majority of the members run and reach each other, and the warnings \
                      of `status --all`";
     match server.write_refusal() {
-        None if is_leaderless(server) => Some(no_leader),
+        // A member that knows why it has no leader reports that as its warning.
+        None if is_leaderless(server) => server.warning.as_deref().or(Some(no_leader)),
         reason => reason,
     }
 }

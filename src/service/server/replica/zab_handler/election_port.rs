@@ -264,6 +264,9 @@ impl ElectionPort {
             return Some(Wait::Address(addresses.to_vec()));
         }
         let peer = member.peer();
+        if peer.leader().is_none() && self.wait_report.lacks_room_for_lost_writes() {
+            return Some(Wait::RoomForLostWrites);
+        }
         Some(Wait::Standing(peer.standing(), peer.wait()?))
     }
 

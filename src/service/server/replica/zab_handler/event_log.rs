@@ -51,7 +51,7 @@ pub(super) fn log_event(event: &ZabEvent) {
         ZabEvent::DelaysFetch { pause_ms } => tracing::warn!(
             pause_ms,
             "fetching the leader's state has failed repeatedly, so this member waits before it tries again. The earlier \
-             errors name the cause; check that the disk has room for a second copy of the data"
+             errors name the cause"
         ),
         ZabEvent::StartsWithout { member } => tracing::warn!(
             member = member.to_u64(),

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use data_dir::member_store::LOST_HISTORIES_MAX;
 use ids::{Millis, Sid};
 use shared::Shared;
 use zab::election_conns::DialAddress;
@@ -21,6 +22,8 @@ const WARN_INTERVAL_MS: i64 = 60_000;
 pub(super) enum Wait {
     /// What ends this standing, or another voter's.
     Standing(Standing, zab::peer::Wait),
+    /// Room for another state with lost writes, without which it cannot adopt its leader's.
+    RoomForLostWrites,
     /// The end of its address check, for which these addresses are dialled.
     Address(Vec<DialAddress>),
     /// A voter that lists the id `me`, without which `leader` refuses this server.
@@ -42,6 +45,11 @@ impl WaitReport {
             warn_at: Millis::default(),
             shared,
         }
+    }
+
+    /// Returns whether the member would refuse a leader's state, because it keeps too many with lost writes.
+    pub(super) fn lacks_room_for_lost_writes(&self) -> bool {
+        self.shared.observations.lost_histories() >= LOST_HISTORIES_MAX as u64
     }
 
     /// Publishes `wait` if it has changed, and logs it when that is due.
@@ -72,6 +80,11 @@ impl fmt::Display for Wait {
                 me.to_u64()
             ),
             Wait::Standing(standing, wait) => write!(f, "standing {}: {}", standing.name(), explain(wait)),
+            Wait::RoomForLostWrites => write!(
+                f,
+                "this member keeps {LOST_HISTORIES_MAX} states with lost writes, and accepts no further state from a \
+                 leader. Get those writes back, and move its lost-N directories out of version-2/ringkeeper"
+            ),
             Wait::Address(addresses) => {
                 let names: Vec<String> = addresses
                     .iter()
