@@ -50,7 +50,6 @@ mod request_limits;
 mod scrubbing;
 mod sessions;
 mod slow_transfers;
-mod standalone_runs;
 mod strangers;
 mod unreachable;
 mod unsynced;

@@ -8,7 +8,6 @@ use support::wire::{Writer, code, opcode};
 
 use super::ensemble::{INIT_LIMIT, Session, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, NO_WATCH};
-use super::standalone_runs::run_standalone;
 use super::{SEEDS, Seed, for_seeds};
 use sim::disk::{Calls, FileKind};
 use sim::ensemble::{PORT_SHIFT, QUORUM_PORT, line, shifted_line};
@@ -126,14 +125,21 @@ fn assert_no_leader(ensemble: &mut SimEnsemble, members: &[NodeId]) {
     assert_eq!(role_changes(ensemble), before, "a minority has served");
 }
 
-/// Regression: a standalone start removed the stored list, so the member returned with the list in its first zoo.cfg.
+/// Regression: the member served alone.
 #[test]
-fn a_member_that_has_run_standalone_keeps_its_stored_list() {
+fn a_member_without_its_configured_list_exits_and_keeps_its_stored_one() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = start_grown_to_five(seed);
         ensemble.kill(&[0]);
-        run_standalone(&mut ensemble, 0, |_| ());
+        ensemble.change_setup(|setup| setup.deployment.is_standalone = true);
+        ensemble.spawn(&[0]);
+        let cause = ensemble.wait_for_exit(0);
+        assert!(cause.contains("has lost its server.N lines"), "{cause}");
         assert!(!ensemble.files(0, STORED_LIST_FILE).is_empty());
+
+        ensemble.change_setup(|setup| setup.deployment.is_standalone = false);
+        ensemble.restart(&[0]);
+        assert_eq!(served_members(&ensemble, 0), 5);
     });
 }
 

@@ -6,7 +6,6 @@ use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::for_seeds;
 use super::healing::{assert_all_have_znode, damage_log, delete_log, forms_no_quorum_with_a_member_that_is_behind};
 use super::request::NO_WATCH;
-use super::standalone_runs::run_standalone;
 use sim::faults::Remedy;
 use sim::network::NodeId;
 use sim::schedule::SECOND;
@@ -110,15 +109,6 @@ fn one_of_two_voters_exits_after_a_repair() {
         let cause = ensemble.wait_for_exit(0);
         assert!(cause.contains("has been repaired"), "{cause}");
         assert!(cause.contains("ringkeeper recover"), "{cause}");
-    });
-}
-
-#[test]
-fn a_standalone_run_without_writes_does_not_let_a_repaired_member_vote() {
-    forms_no_quorum_with_a_member_that_is_behind(|ensemble, node| {
-        damage_log(ensemble, node);
-        ensemble.run_command(node, Remedy::Repair);
-        run_standalone(ensemble, node, |_| ());
     });
 }
 

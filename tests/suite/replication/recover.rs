@@ -3,7 +3,7 @@
 mod kept_writes;
 mod lost_writes;
 mod repaired;
-mod standalone_runs;
+mod standings;
 mod token_order;
 
 use std::fs;

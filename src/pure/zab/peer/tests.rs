@@ -29,6 +29,7 @@ mod reconfig;
 mod replication;
 mod restored;
 mod rounds;
+mod standings;
 mod timeouts;
 
 const UNREACHABLE: bool = false;
