@@ -58,7 +58,7 @@ pub enum FileStatus {
 #[derive(PartialEq, Eq, Debug)]
 pub struct ChangeMarks {
     /// The mark of each path, or `None` if nothing has that name.
-    marks: Vec<Option<ChangeMark>>,
+    pub marks: Vec<Option<ChangeMark>>,
 }
 
 /// Keeps the files of a running server in place. Its locks come before those of the log, in the order of the fields.

@@ -193,7 +193,7 @@ mod tests {
                 let mut searches = 0;
                 for _ in 0..4 * SEARCHES_AFTER_CHANGE {
                     let marks = OsDisk::new().change_marks(vec![file.clone()]).await;
-                    searches += u32::from(!changes.is_settled(marks.ok()));
+                    searches += u32::from(!changes.is_settled(marks.ok().map(|marks| ChangeMarks { marks })));
                 }
                 searches
             })
