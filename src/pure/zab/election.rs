@@ -44,7 +44,7 @@ use ids::{Epoch, Millis, Sid, Zxid};
 
 use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
-use crate::origin::{EnsembleId, HeldData};
+use crate::origin::HeldData;
 use crate::outbox::Epochs;
 use crate::standing::Standing;
 use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, PeerState, Vote, sid_to_wire};
@@ -52,9 +52,10 @@ use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, P
 mod answering;
 mod counting;
 mod joining;
-mod survivors;
+mod kinship;
 
 use answering::ReplyLimit;
+use kinship::Kinship;
 
 /// The value that [`Election::on_reachable`] takes for a member that cannot be reached.
 const UNREACHABLE: bool = false;
@@ -143,6 +144,26 @@ pub(crate) struct Outcome {
     pub is_unopposed: bool,
 }
 
+/// The current leader. Before the first election, it is this server.
+#[derive(Debug)]
+struct Winner {
+    vote: Vote,
+    /// The round in which it was chosen.
+    round: i64,
+    /// How it won its election. `None` if it was *designated*: named by its predecessor, without an election.
+    outcome: Option<Outcome>,
+}
+
+impl Winner {
+    fn unelected(vote: Vote) -> Winner {
+        Winner {
+            vote,
+            round: NO_ROUND,
+            outcome: None,
+        }
+    }
+}
+
 /// The state of an election in progress.
 #[derive(Debug)]
 struct RunningElection {
@@ -176,13 +197,7 @@ pub struct Election {
     round: i64,
     /// Our current vote, as last sent to all voters.
     proposal: Vote,
-    /// The vote for the current leader. Before the first election, a vote for this server.
-    current_vote: Vote,
-    /// The round in which `current_vote` was chosen.
-    current_round: i64,
-    /// How `current_vote` won its election. `None` if the leader was *designated*: named by its predecessor, without an
-    /// election.
-    outcome: Option<Outcome>,
+    winner: Winner,
     /// The election in progress. `None` between elections.
     running: Option<RunningElection>,
     /// Whether this server still waits for voters that may have data. It votes, but joins only a leader that has a
@@ -198,18 +213,7 @@ pub struct Election {
     early_notifications: BTreeMap<Sid, Notification>,
     /// Voters that the election does not wait for.
     unreachable: BTreeSet<Sid>,
-    /// The data that this server reports in its notifications.
-    holds: HeldData,
-    /// This server's saved epochs, which show where its data comes from.
-    epochs: Epochs,
-    standing: Standing,
-    /// Voters with another ensemble's data. Votes by them and for them are ignored.
-    foreign_voters: BTreeSet<Sid>,
-    /// Voters whose last notification was an abstention without data.
-    empty_voters: BTreeSet<Sid>,
-    /// The voters for which this server may vote although it has no data, each with its recovery seed. They have the
-    /// history of a *survivor*, on which `ringkeeper recover` was run (`restored`).
-    survivors: BTreeMap<Sid, EnsembleId>,
+    kinship: Kinship,
     /// The version up to which configurations have been reported to the caller, or are too old for that.
     reported_config_version: u64,
     non_voter_replies: ReplyLimit,
@@ -242,27 +246,20 @@ impl Election {
             state: PeerState::Looking,
             round: 0,
             proposal: Vote::NONE,
-            current_vote: Vote::NONE,
-            current_round: NO_ROUND,
-            outcome: None,
+            winner: Winner::unelected(Vote::NONE),
             running: None,
             awaits_voters: false,
             premature_decisions: 0,
             yields_with: None,
             early_notifications: BTreeMap::new(),
             unreachable: BTreeSet::new(),
-            holds: HeldData::default(),
-            epochs: Epochs::default(),
-            standing: Standing::Blank,
-            foreign_voters: BTreeSet::new(),
-            empty_voters: BTreeSet::new(),
-            survivors: BTreeMap::new(),
+            kinship: Kinship::new(),
             reported_config_version: settings.config_version_min.saturating_sub(1),
             non_voter_replies: ReplyLimit::default(),
             result_waiters: BTreeSet::new(),
         };
 
-        election.current_vote = Vote {
+        election.winner.vote = Vote {
             leader: sid_to_wire(me),
             ..election.history_vote(candidacy)
         };
@@ -366,9 +363,7 @@ impl Election {
         let electorate = &self.electorate;
         self.early_notifications.retain(|sid, _| electorate.is_voter(*sid));
         self.unreachable.retain(|sid| electorate.is_voter(*sid));
-        self.foreign_voters.retain(|sid| electorate.is_voter(*sid));
-        self.empty_voters.retain(|sid| electorate.is_voter(*sid));
-        self.survivors.retain(|sid, _| electorate.is_voter(*sid));
+        self.kinship.retain_voters(electorate);
 
         if has_new_members || has_new_proposal {
             self.restart_if_running(now, out);
@@ -379,7 +374,7 @@ impl Election {
     /// Reports `epoch` in future votes, once this server leads it or has adopted its history. All members must report
     /// the same epoch, because a server that joins late looks for a quorum of equal votes.
     pub(crate) fn refresh_epoch(&mut self, epoch: Epoch) {
-        self.current_vote.epoch = epoch.to_u32().into();
+        self.winner.vote.epoch = epoch.to_u32().into();
     }
 
     /// Records that the winner has reported that it does not lead, or is this server and has lost its support.
@@ -394,9 +389,7 @@ impl Election {
 
     /// Sets what this server has on its disk. It reports `holds`, starting with the next notification.
     pub(crate) fn set_own_data(&mut self, standing: Standing, epochs: Epochs, holds: HeldData) {
-        self.standing = standing;
-        self.epochs = epochs;
-        self.holds = holds;
+        self.kinship.set_own_data(standing, epochs, holds);
     }
 
     /// Sets whether this server waits for more voters. While it does, it elects no leader, and only joins an existing
@@ -419,12 +412,12 @@ impl Election {
 
     /// Returns how the current leader won, unless it was designated.
     pub(crate) fn outcome(&self) -> Option<&Outcome> {
-        self.outcome.as_ref()
+        self.winner.outcome.as_ref()
     }
 
     /// Returns whether the current leader was named by its predecessor, instead of being elected.
     pub(crate) fn is_designated(&self) -> bool {
-        self.outcome.is_none()
+        self.winner.outcome.is_none()
     }
 
     /// Returns whether the current leader was elected, and is known to run Ringkeeper.
@@ -440,7 +433,7 @@ impl Election {
     /// Returns whether a looking server sent the vote that won the last election, in the same round.
     pub(crate) fn is_winning_vote(&self, notification: &Notification) -> bool {
         let Notification { state, vote, round, .. } = *notification;
-        state == PeerState::Looking && vote == self.current_vote && round == self.current_round
+        state == PeerState::Looking && vote == self.winner.vote && round == self.winner.round
     }
 
     /// Returns whether an election would wait for the vote of `sid`.
@@ -450,14 +443,12 @@ impl Election {
 
     /// Accepts `leader` without an election, because a reconfiguration designated it.
     pub(crate) fn designate(&mut self, leader: Sid, last: Zxid) {
-        self.current_vote = Vote {
+        self.winner = Winner::unelected(Vote {
             // A successor has no epoch until it is active.
             epoch: -1,
             zxid: last.to_wire(),
             leader: sid_to_wire(leader),
-        };
-        self.current_round = NO_ROUND;
-        self.outcome = None;
+        });
         self.running = None;
         self.state = self.state_under(leader);
         self.check_invariants();
@@ -468,7 +459,7 @@ impl Election {
     /// leader that reconnects would believe that it still leads.
     pub fn announce(&self, out: &mut Vec<ElectionAction>) {
         for sid in self.electorate.voters().iter().filter(|sid| **sid != self.me) {
-            self.send(*sid, self.current_vote, self.current_round, out);
+            self.send(*sid, self.winner.vote, self.winner.round, out);
         }
     }
 
@@ -479,7 +470,7 @@ impl Election {
 
     /// Returns the vote for the last elected or designated leader. Before that, it is a vote for this server.
     pub fn current_vote(&self) -> Vote {
-        self.current_vote
+        self.winner.vote
     }
 
     /// Returns this server's vote in the running election.
@@ -556,7 +547,7 @@ impl Election {
             version: NOTIFICATION_VERSION,
             config: Some(self.config_text.clone()),
             is_ringkeeper: true,
-            holds: self.holds,
+            holds: self.kinship.holds(),
         };
         out.push(ElectionAction::Send { to, notification });
     }

@@ -4,7 +4,7 @@
 //! 1. It sends a hello, receives LEADERINFO, saves its promise and replies ACKEPOCH.
 //! 2. It receives DIFF, TRUNC or SNAP, the history and NEWLEADER. It syncs the log, saves the epoch and replies ACK.
 //! 3. After UPTODATE it serves. Each PROPOSAL is appended and then acknowledged, and each COMMIT is delivered.
-//!    A follower that is a quorum with its leader usually commits before the COMMIT (`early_commit`).
+//!    A follower that is a quorum with its leader usually commits before the COMMIT (`commits`).
 //!
 //! Invariant: the ACK of NEWLEADER means that the log and then the epoch are on disk, in that order (ZOOKEEPER-3911,
 //! 4643, 4646, 4785). Proposals have no gap within an epoch. A snapshot replaces the local log only together with the
@@ -16,16 +16,14 @@
 //! because they are a prefix of an elected leader's history.
 
 mod acks;
-mod early_commit;
+mod commits;
 mod origin;
-mod reconfig;
 mod stage;
 mod sync;
 
-use bytes::Bytes;
 use ids::{Epoch, Millis, Sid, Zxid};
 
-pub use reconfig::is_observer;
+pub use commits::is_observer;
 
 use crate::electorate::Electorate;
 use crate::history::History;
@@ -33,6 +31,8 @@ use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Epochs, Outbox};
 use crate::settings::ZabLimits;
 use crate::standing::{Occasion, Standing};
+use acks::{AckStyle, Acks};
+use origin::Origins;
 use stage::LearnerStage;
 
 /// The first retry delay when connecting. The leader may finish its election slightly later than its learners.
@@ -95,28 +95,18 @@ pub struct Learner {
     /// The epoch from LEADERINFO, and 0 before that.
     epoch: Epoch,
     leader_is_ringkeeper: bool,
-    /// The standing with which this member began the term.
-    standing: Standing,
-    /// What decides whether its promise counts.
-    occasion: Occasion,
-    /// Whether the decided ensemble id has been saved or is being saved.
-    has_saved_decided_id: bool,
+    origins: Origins,
     /// A snapshot is loaded and not yet adopted.
     is_adopting: bool,
     /// The leader has announced a handover.
     is_paused: bool,
     /// No proposal has arrived since DIFF, TRUNC or SNAP, so the next one may have any zxid.
     awaits_first_proposal: bool,
-    /// The last proposal that this member has acknowledged, or whose ACK it withholds.
-    acked: Zxid,
-    /// Whether the ACK of `acked` has not been sent yet.
-    is_ack_withheld: bool,
+    acks: Acks,
     /// The zxid of the last DURABLE on this link, or 0 if there has been none.
     leader_durable: Zxid,
     /// When the leader was last heard. Time in which this member does not read the leader's packets also advances it.
     heard_at: Millis,
-    /// The deadline for connecting to the leader.
-    give_up_at: Millis,
     /// Why the term has ended, if it has.
     failure: Option<LearnerExit>,
 }
@@ -179,20 +169,17 @@ impl Learner {
                 retry_at,
                 pause_ms: RETRY_FIRST_MS.min(limits.connect_retry_ms),
                 tries: 0,
+                give_up_at: now.plus(connect_delay_ms).plus(limits.connect_ms),
             },
             epoch: Epoch::default(),
             leader_is_ringkeeper: false,
-            standing,
-            occasion,
-            has_saved_decided_id: false,
+            origins: Origins::new(standing, occasion),
             is_adopting: false,
             is_paused: false,
             awaits_first_proposal: true,
-            acked: Zxid::ZERO,
-            is_ack_withheld: false,
+            acks: Acks::new(link, Zxid::ZERO),
             leader_durable: Zxid::ZERO,
             heard_at: now,
-            give_up_at: now.plus(connect_delay_ms).plus(limits.connect_ms),
             failure: None,
         }
     }
@@ -210,6 +197,11 @@ impl Learner {
     /// Returns the link to the leader.
     pub fn link(&self) -> LinkId {
         self.link
+    }
+
+    /// Returns the voting configurations, as this member knows them.
+    pub fn electorate(&self) -> &Electorate {
+        &self.electorate
     }
 
     /// Returns whether this member serves clients.
@@ -238,13 +230,20 @@ impl Learner {
     /// Shortens the connect deadline after a handover, so that an election follows soon if it fails. A successor always
     /// runs Ringkeeper.
     pub(crate) fn limit_deadline(&mut self, until: Millis) {
-        self.give_up_at = self.give_up_at.min(until);
+        if let LearnerStage::Connecting { give_up_at, .. } = &mut self.stage {
+            *give_up_at = until.min(*give_up_at);
+        }
         self.expect_ringkeeper();
     }
 
     /// Records that the leader runs Ringkeeper, so that this learner expects its pings even before LEADERINFO.
     pub(crate) fn expect_ringkeeper(&mut self) {
         self.leader_is_ringkeeper = true;
+    }
+
+    /// Records that another member has data, so that this one cannot found the ensemble.
+    pub(crate) fn on_data_elsewhere(&mut self) {
+        self.origins.on_data_elsewhere();
     }
 
     /// Returns the leader's epoch. It is final once this member serves.
@@ -297,6 +296,7 @@ impl Learner {
             retry_at,
             pause_ms,
             tries,
+            ..
         } = &mut self.stage
         else {
             self.fail("the connection to the leader was closed");
@@ -322,7 +322,7 @@ impl Learner {
 
         match (self.stage, packet) {
             (LearnerStage::Serving, Packet::Ping { last }) => {
-                self.send_withheld_ack(out);
+                self.acks.send_withheld(out);
                 self.send(Packet::Pong { last }, out);
             }
             (_, Packet::Ping { .. }) => {}
@@ -360,84 +360,8 @@ impl Learner {
     fn on_pause(&mut self, out: &mut Outbox) {
         self.is_paused = true;
         out.push(Action::Pause);
-        self.send_withheld_ack(out);
+        self.acks.send_withheld(out);
         self.send(Packet::Paused, out);
-    }
-
-    /// Handles a packet that extends or commits the history. Any other packet is out of turn.
-    ///
-    /// Observers accept PROPOSAL and COMMIT too: a Java leader synchronises them with those before it uses INFORM.
-    fn on_history_packet(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
-        match packet {
-            Packet::Proposal { zxid, entry } => {
-                // The result is ignored: unlike INFORM, a PROPOSAL has no commit that depends on it.
-                self.on_proposal(history, zxid, entry, out);
-            }
-            Packet::Commit { zxid } => self.on_commit(history, zxid, out),
-            Packet::Inform { zxid, entry } => {
-                let is_logged = self.on_proposal(history, zxid, entry, out);
-                if is_logged {
-                    self.on_commit(history, zxid, out);
-                }
-            }
-            // An observer activates a configuration only with INFORMANDACTIVATE.
-            Packet::CommitAndActivate { .. } if self.is_observer => {}
-            Packet::CommitAndActivate { zxid, designated } => self.on_activated(history, zxid, designated, out),
-            Packet::InformAndActivate {
-                zxid,
-                designated,
-                entry,
-            } => {
-                let is_logged = self.on_proposal(history, zxid, entry, out);
-                if is_logged {
-                    self.on_activated(history, zxid, designated, out);
-                }
-            }
-            packet => self.reject(&packet, out),
-        }
-    }
-
-    /// Appends a proposal, or ends the term if it would leave a gap. Returns whether the proposal is now in the log.
-    fn on_proposal(&mut self, history: &mut History, zxid: Zxid, entry: Bytes, out: &mut Outbox) -> bool {
-        let last = history.last();
-        if zxid <= last {
-            return true; // The preceding snapshot already contained it.
-        }
-
-        let begins_epoch = zxid.epoch() > last.epoch() && zxid.counter() == self.first_counter + 1;
-        let follows = last.next() == Some(zxid) || begins_epoch;
-        if !follows && !self.awaits_first_proposal {
-            let reason = CloseReason::Gap {
-                after: last,
-                found: zxid,
-            };
-            self.abort(reason, "the leader's proposals have a gap", out);
-            return false;
-        }
-
-        self.awaits_first_proposal = false;
-        self.electorate.on_logged(&entry);
-        history.append(zxid, entry.clone());
-        out.push(Action::Append { zxid, entry });
-        true
-    }
-
-    fn on_commit(&mut self, history: &mut History, zxid: Zxid, out: &mut Outbox) {
-        let is_logged = self.check_logged(history, zxid, out);
-        if is_logged && zxid > history.committed() {
-            history.commit(zxid);
-            out.push(Action::Deliver { upto: zxid });
-        }
-    }
-
-    /// Returns whether a `zxid` that the leader refers to is in the log, and ends the term if it is not.
-    fn check_logged(&mut self, history: &History, zxid: Zxid, out: &mut Outbox) -> bool {
-        if zxid > history.last() {
-            let reason = CloseReason::UnknownCommit { zxid };
-            self.abort(reason, "the leader committed an unknown zxid", out);
-            return false;
-        }
-        true
     }
 
     /// Called when more of the local log is durable.
@@ -449,10 +373,28 @@ impl Learner {
         }
     }
 
+    /// Acknowledges the durable proposals, unless this member is an observer.
+    fn acknowledge(&mut self, history: &History, out: &mut Outbox) {
+        if self.is_observer {
+            return;
+        }
+        let style = if !self.leader_is_ringkeeper {
+            AckStyle::Each
+        } else if self.is_paused {
+            AckStyle::Prompt
+        } else {
+            AckStyle::Lazy
+        };
+        self.acks.acknowledge(history, style, out);
+    }
+
     /// Handles timers: the next connection attempt, a withheld ACK, and the timeouts for connecting and for a silent leader.
     pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
-        if let LearnerStage::Connecting { retry_at, .. } = &mut self.stage {
-            if now >= self.give_up_at {
+        if let LearnerStage::Connecting {
+            retry_at, give_up_at, ..
+        } = &mut self.stage
+        {
+            if now >= *give_up_at {
                 self.fail("connecting to the leader timed out");
             } else if retry_at.is_some_and(|at| now >= at) {
                 *retry_at = None;
@@ -462,7 +404,7 @@ impl Learner {
                 });
             }
         } else if self.takes_packets() {
-            self.send_withheld_ack(out);
+            self.acks.send_withheld(out);
             self.check_silence(now, out);
         } else {
             // This member is not reading the leader's packets while it waits for its own disk, so the leader does not

@@ -10,8 +10,7 @@ use ids::{Millis, Sid};
 
 use super::{Election, ElectionAction};
 use crate::config::EnsembleConfig;
-use crate::origin::HeldData;
-use crate::standing::{Lineage, Relation, relate};
+use crate::standing::Relation;
 use crate::vote::{Notification, PeerState, QUERY_EPOCH};
 
 /// The maximum number of replies to non-voters per second. Without it, two servers that each consider the other a
@@ -58,16 +57,9 @@ impl Election {
         }
 
         self.unreachable.remove(&from);
-        self.foreign_voters.remove(&from);
-        if self.is_foreign(notification) && self.electorate.is_voter(from) {
-            self.foreign_voters.insert(from);
+        if self.electorate.is_voter(from) {
+            self.record_kinship(from, notification, now, out);
         }
-        self.empty_voters.remove(&from);
-        let is_empty = notification.vote.is_abstention() && notification.holds == HeldData::Nothing;
-        if is_empty && self.electorate.is_voter(from) {
-            self.empty_voters.insert(from);
-        }
-        self.note_survivor(from, notification, now, out);
 
         if let Some(config) = self.newer_config(notification) {
             self.reported_config_version = config.version();
@@ -86,7 +78,7 @@ impl Election {
         } else if self.state == PeerState::Looking {
             self.on_vote(from, notification, now, out);
         } else if notification.state == PeerState::Looking {
-            self.send(from, self.current_vote, self.current_round, out);
+            self.send(from, self.winner.vote, self.winner.round, out);
         }
         self.check_invariants();
     }
@@ -96,16 +88,31 @@ impl Election {
     pub(crate) fn on_proof_request(&mut self, from: Sid, now: Millis, out: &mut Vec<ElectionAction>) {
         if self.electorate.is_voter(from) {
             if self.state != PeerState::Looking {
-                self.send(from, self.current_vote, self.current_round, out);
+                self.send(from, self.winner.vote, self.winner.round, out);
             }
         } else if self.non_voter_replies.try_acquire(now) {
-            self.send(from, self.current_vote, self.round, out);
+            self.send(from, self.winner.vote, self.round, out);
         }
+    }
+
+    /// Records what a voter's data is to this server's. When a rivalry of survivors begins or ends, a running election
+    /// restarts: that withdraws this member's vote, and makes the survivors repeat theirs.
+    fn record_kinship(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Vec<ElectionAction>) {
+        let had_rivals = self.rival_survivors().is_some();
+        self.kinship.record(from, notification);
+        if self.rival_survivors().is_some() != had_rivals {
+            self.restart_if_running(now, out);
+        }
+    }
+
+    /// Returns two voters that were recovered separately, if this member is empty and has heard both.
+    pub(crate) fn rival_survivors(&self) -> Option<(Sid, Sid)> {
+        self.kinship.rival_survivors()
     }
 
     /// Returns what the sender's data is to this server's.
     pub fn relation_to(&self, notification: &Notification) -> Relation {
-        relate(Lineage::of_member(self.epochs), Lineage::of_sender(notification))
+        self.kinship.relation_to(notification)
     }
 
     /// Returns whether this server and the sender must not count each other's votes.
@@ -164,7 +171,7 @@ impl Election {
         if !self.non_voter_replies.try_acquire(now) {
             return;
         }
-        self.send(to, self.current_vote, self.round, out);
+        self.send(to, self.winner.vote, self.round, out);
         if query.is_ringkeeper && self.running.is_some() {
             self.add_result_waiter(to);
         }

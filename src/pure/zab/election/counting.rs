@@ -13,9 +13,9 @@ use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
 
-use super::{Election, ElectionAction, Outcome, PREMATURE_DECISIONS_MAX, RunningElection};
-use crate::origin::{EnsembleId, HeldData};
-use crate::standing::Standing;
+use super::joining::covers;
+use super::{Election, ElectionAction, Outcome, PREMATURE_DECISIONS_MAX, RunningElection, Winner};
+use crate::origin::HeldData;
 use crate::vote::{CountedVote, Notification, PeerState, VERSION_WITHOUT_EPOCH, Vote};
 
 impl Election {
@@ -29,11 +29,12 @@ impl Election {
     }
 
     /// Returns whether this server yields, and `vote` is for another server that lacks none of its history.
-    pub(super) fn yields_to(&self, vote: &Vote) -> bool {
-        let Some(own) = self.yields_with.map(|history| self.history_vote(history)) else {
-            return false;
-        };
-        !vote.is_for(self.me) && (vote.epoch, vote.zxid) >= (own.epoch, own.zxid)
+    fn yields_to(&self, vote: &Vote) -> bool {
+        !vote.is_for(self.me) && self.yielded_history().is_some_and(|own| covers(vote, &own))
+    }
+
+    fn yielded_history(&self) -> Option<Vote> {
+        self.yields_with.map(|history| self.history_vote(history))
     }
 
     /// Counts a voter's notification while this server is looking.
@@ -83,9 +84,8 @@ impl Election {
         // The abstainer may still vote for this server. An empty member may do so if this server has the history of a
         // recovered survivor, and a member that yields does so if this server's history is not behind its own. The
         // abstainer ignores votes from older rounds, so this server joins the abstainer's round.
-        let may_yield = notification.holds != HeldData::Nothing && !self.foreign_voters.contains(&from);
-        let is_recovered = self.epochs.origin.id().is_some_and(EnsembleId::is_recovered);
-        let may_vote_for_us = is_recovered || may_yield;
+        let may_yield = notification.holds != HeldData::Nothing && !self.kinship.is_foreign(from);
+        let may_vote_for_us = self.kinship.is_recovered() || may_yield;
         if may_vote_for_us && notification.round > self.round {
             self.join_round(notification.round, initial, out);
         }
@@ -97,13 +97,13 @@ impl Election {
         let Some(running) = &mut self.running else { return };
         let initial = running.initial;
 
-        let is_for_foreigner = self.foreign_voters.iter().any(|sid| vote.is_for(*sid));
-        if is_for_foreigner || self.foreign_voters.contains(&from) {
+        let is_for_foreigner = vote.leader().is_some_and(|leader| self.kinship.is_foreign(leader));
+        if is_for_foreigner || self.kinship.is_foreign(from) {
             running.received.remove(&from);
             return;
         }
         // A server that abstains votes only for a recovered survivor, or for a candidate to which it yields.
-        let may_adopt = !initial.is_abstention() || self.is_for_survivor(&vote) || self.yields_to(&vote);
+        let may_adopt = !initial.is_abstention() || self.kinship.is_for_survivor(&vote) || self.yields_to(&vote);
         if !may_adopt || notification.round < self.round {
             return;
         }
@@ -154,6 +154,17 @@ impl Election {
             self.round = notification.round;
             self.decide(notification.vote, out);
         }
+    }
+
+    /// Returns whether `from` reports that it leads, and this server should count itself as part of its quorum.
+    fn completes_quorum_of(&self, from: Sid, notification: &Notification) -> bool {
+        let Some(running) = &self.running else { return false };
+        let leads = notification.state == PeerState::Leading && notification.vote.is_for(from);
+        if !leads || !self.may_count_itself() || !self.kinship.shares_data_with(from, notification, &self.config_text) {
+            return false;
+        }
+        let yielded = self.yielded_history();
+        running.may_join(notification, self.me, &self.own_vote(), yielded, &self.electorate)
     }
 
     /// Returns whether a quorum of `votes` agrees with `theirs`, and the leader itself reports that it leads.
@@ -233,7 +244,7 @@ impl Election {
     /// Returns whether this server's own vote may decide the election. A blank server first waits for an answer from
     /// every voter, and a copy for their votes.
     pub(super) fn may_count_itself(&self) -> bool {
-        !self.awaits_voters && (self.standing != Standing::Copied || self.is_unopposed())
+        !self.awaits_voters && (!self.kinship.is_copy() || self.is_unopposed())
     }
 
     /// Returns whether every voter supports our proposal, or has no data.
@@ -242,7 +253,7 @@ impl Election {
         let mine = self.own_vote();
         let is_in_favour = |sid: &Sid| running.received.get(sid).is_some_and(|vote| supports(vote, &mine));
         let mut voters = self.electorate.voters().iter();
-        voters.all(|sid| is_in_favour(sid) || self.empty_voters.contains(sid))
+        voters.all(|sid| is_in_favour(sid) || self.kinship.has_no_data(*sid))
     }
 
     /// Returns whether the proposed leader is reachable, and every reachable voter runs Ringkeeper and supports our
@@ -276,13 +287,15 @@ impl Election {
     fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionAction>) {
         let leader = vote.leader().expect("only votes for voters are counted");
         let is_unopposed = self.proposal.is_for(leader) && self.is_unopposed();
-        self.current_vote = vote;
-        self.current_round = self.round;
         self.state = self.state_under(leader);
         if leader == self.me {
             self.add_dependent_voters_to_waiters();
         }
-        self.outcome = self.running.take().map(|running| running.outcome(leader, is_unopposed));
+        self.winner = Winner {
+            vote,
+            round: self.round,
+            outcome: self.running.take().map(|running| running.outcome(leader, is_unopposed)),
+        };
 
         out.push(ElectionAction::Elected {
             leader,
@@ -290,7 +303,7 @@ impl Election {
             round: self.round,
         });
         for waiter in core::mem::take(&mut self.result_waiters) {
-            self.send(waiter, self.current_vote, self.round, out);
+            self.send(waiter, self.winner.vote, self.round, out);
         }
     }
 }

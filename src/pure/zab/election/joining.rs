@@ -13,61 +13,48 @@
 use ids::{Sid, Zxid};
 use probe::Probe;
 
-use super::Election;
-use crate::origin::HeldData;
-use crate::standing::Relation;
-use crate::vote::{CountedVote, Notification, PeerState, Vote};
+use super::RunningElection;
+use crate::electorate::Electorate;
+use crate::vote::{CountedVote, Notification, Vote};
 
-impl Election {
-    /// Returns whether `from` reports that it leads, and this server should join it although it has not seen a quorum
-    /// of other servers follow it.
-    pub(super) fn completes_quorum_of(&self, from: Sid, notification: &Notification) -> bool {
-        let Some(running) = &self.running else { return false };
+impl RunningElection {
+    /// Returns whether the server `me` should join the leader that has sent `notification`, although it has not seen a
+    /// quorum of other servers follow it. `own` is its vote, and `yielded` its history if it yields.
+    pub(super) fn may_join(
+        &self,
+        notification: &Notification,
+        me: Sid,
+        own: &CountedVote,
+        yielded: Option<Vote>,
+        electorate: &Electorate,
+    ) -> bool {
         let vote = &notification.vote;
-        let leads = notification.state == PeerState::Leading && vote.is_for(from);
-        if !leads || !self.may_count_itself() || !self.shares_data_with(from, notification) {
-            return false;
-        }
-
-        let may_follow = if running.initial.is_abstention() {
-            self.yields_to(vote) || self.yields_under(vote)
+        let may_follow = if self.initial.is_abstention() {
+            // An active leader's vote lacks the writes of its own epoch, so its zxid is not compared.
+            yielded.is_some_and(|history| covers(vote, &history) || (is_active(vote) && !would_depose(&history, vote)))
         } else {
-            !would_depose(&running.initial, vote)
+            !would_depose(&self.initial, vote)
         };
         // The other voters may be about to replace that leader, so this server first gives them time to agree on
         // another one: until its own vote is resent for the first time. A successor that was just designated is joined
         // without this wait.
-        let has_no_other_winner = running.has_resent && running.decide_at.is_none();
+        let has_no_other_winner = self.has_resent && self.decide_at.is_none();
 
         let theirs = CountedVote::new(notification);
-        let follows = |sid: Sid| running.established.get(&sid).is_some_and(|other| other.agrees(&theirs));
+        let follows = |sid: Sid| self.established.get(&sid).is_some_and(|other| other.agrees(&theirs));
         // This server may be unable to hear the other followers, so it trusts two kinds of leader to have a quorum: an
         // active one, which would otherwise resign, and one that has just won this round with our vote.
-        let is_trusted = is_active(vote) || (notification.round == self.round && self.proposal == *vote);
-        let has_quorum = is_trusted || self.electorate.may_be_quorum(|sid| sid == self.me || follows(sid));
+        let is_trusted = is_active(vote) || (notification.round == own.round && own.vote == *vote);
+        let has_quorum = is_trusted || electorate.may_be_quorum(|sid| sid == me || follows(sid));
 
         Probe::MemberCompletesLeadersQuorum.reach_if(may_follow && has_no_other_winner && has_quorum);
         may_follow && (is_new_successor(vote) || has_no_other_winner) && has_quorum
     }
+}
 
-    /// Returns whether this server yields, and can follow the active leader whose vote is `leader`. Unlike `yields_to`,
-    /// this compares no zxids, because an active leader's vote lacks the writes of its own epoch.
-    fn yields_under(&self, leader: &Vote) -> bool {
-        let own = self.yields_with.map(|history| self.history_vote(history));
-        is_active(leader) && own.is_some_and(|own| !would_depose(&own, leader))
-    }
-
-    /// Returns whether the sender runs Ringkeeper and is known to have the data of this ensemble. A server of another
-    /// ensemble may have taken over the address of a member, and must not be joined.
-    fn shares_data_with(&self, from: Sid, notification: &Notification) -> bool {
-        let is_same_ensemble = match (self.holds, notification.holds) {
-            (HeldData::Nothing, _) | (_, HeldData::Nothing) => false,
-            (HeldData::DataOf(_), HeldData::DataOf(_)) => self.relation_to(notification) == Relation::Same,
-            // At least one ensemble id is unknown, so the member lists must be equal instead.
-            _ => notification.config.as_ref() == Some(&self.config_text),
-        };
-        is_same_ensemble && notification.is_ringkeeper && !self.foreign_voters.contains(&from)
-    }
+/// Returns whether the candidate of `vote` lacks none of `history`.
+pub(super) fn covers(vote: &Vote, history: &Vote) -> bool {
+    (vote.epoch, vote.zxid) >= (history.epoch, history.zxid)
 }
 
 /// Returns whether `leader` is the vote of a successor that is not active yet. Such a vote has no epoch.
@@ -92,6 +79,6 @@ fn would_depose(own: &Vote, leader: &Vote) -> bool {
     } else if is_active(leader) {
         own.epoch > leader.epoch
     } else {
-        (own.epoch, own.zxid) > (leader.epoch, leader.zxid)
+        !covers(leader, own)
     }
 }

@@ -6,32 +6,58 @@
 //! 2. Before NEWLEADER. The learner saves the id with the epoch.
 //! 3. After UPTODATE, to report that the id is decided.
 
-use super::{Learner, LearnerStage};
+use ids::{Epoch, Sid};
+
 use crate::origin::DataOrigin;
-use crate::outbox::{Action, CloseReason, Epochs, Outbox};
-use crate::standing::{Lineage, Relation, Standing, relate};
+use crate::outbox::{Action, Epochs, Outbox};
+use crate::standing::{Lineage, Occasion, Relation, Standing, relate};
 
-impl Learner {
-    /// Records that another member has data, so that this one cannot found the ensemble.
-    pub(crate) fn on_data_elsewhere(&mut self) {
-        self.occasion.may_found = false;
-    }
+/// What a learner knows about its own data and its leader's.
+#[derive(Debug)]
+pub(super) struct Origins {
+    /// The standing with which this member began the term.
+    standing: Standing,
+    /// What decides whether its promise counts.
+    occasion: Occasion,
+    /// Whether the decided ensemble id has been saved or is being saved.
+    has_saved_decided_id: bool,
+}
 
-    /// Handles the leader's ENSEMBLE packet.
-    pub(super) fn on_ensemble(&mut self, leader_origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
-        self.occasion.leader = leader_origin;
-        let has_left = self.leave_if_other_ensemble(epochs, out);
-        if !has_left {
-            self.save_id_once_decided(leader_origin, epochs, out);
+impl Origins {
+    /// Starts with what the election has shown.
+    pub(super) fn new(standing: Standing, occasion: Occasion) -> Origins {
+        Origins {
+            standing,
+            occasion,
+            has_saved_decided_id: false,
         }
     }
 
-    /// Ends the term without a change on disk, if this member must not adopt the leader's history. Returns whether it
-    /// did so.
-    pub(super) fn leave_if_other_ensemble(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
-        let leader = self.leader;
+    /// Returns the standing with which this member began the term.
+    pub(super) fn standing(&self) -> Standing {
+        self.standing
+    }
+
+    /// Returns whether this member's promise counts.
+    pub(super) fn counts(&self) -> bool {
+        self.standing.counts(self.occasion)
+    }
+
+    /// Records that another member has data, so that this one cannot found the ensemble.
+    pub(super) fn on_data_elsewhere(&mut self) {
+        self.occasion.may_found = false;
+    }
+
+    /// Records the id from the leader's ENSEMBLE packet.
+    pub(super) fn on_ensemble(&mut self, leader_origin: DataOrigin) {
+        self.occasion.leader = leader_origin;
+    }
+
+    /// Returns whether this member must not adopt the history of `leader`, which leads in `epoch`. Also asks the caller
+    /// to end the process, if no later election can change that.
+    pub(super) fn refuse_leader(&self, leader: Sid, epoch: Epoch, epochs: Epochs, out: &mut Outbox) -> bool {
         let leader_origin = self.occasion.leader;
-        let theirs = Lineage::of_leader(leader_origin, self.epoch);
+        let theirs = Lineage::of_leader(leader_origin, epoch);
         match relate(Lineage::of_member(epochs), theirs) {
             Relation::Same | Relation::FromOurSeed => return false,
             _ if Standing::of(epochs).is_seed() => out.push(Action::KeepRestoredData { leader }),
@@ -46,22 +72,17 @@ impl Learner {
                 }
             }
         }
-        let reason = "the leader belongs to another ensemble";
-        self.abort(CloseReason::OtherEnsemble, reason, out);
         true
     }
 
-    /// Saves this member's tentative id as decided, if the leader reports after UPTODATE that a quorum has that id. The
-    /// save happens at most once per term.
-    fn save_id_once_decided(&mut self, leader_origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
-        let is_own_id_decided =
-            matches!(epochs.origin, DataOrigin::Tentative(id) if leader_origin.decided() == Some(id));
-        if self.stage == LearnerStage::Serving && is_own_id_decided && !self.has_saved_decided_id {
+    /// Saves this member's tentative id as decided, if the leader has reported that a quorum has that id. Call this only
+    /// after UPTODATE. The save happens at most once per term.
+    pub(super) fn save_id_once_decided(&mut self, epochs: Epochs, out: &mut Outbox) {
+        let origin = self.occasion.leader;
+        let is_own_id_decided = matches!(epochs.origin, DataOrigin::Tentative(id) if origin.decided() == Some(id));
+        if is_own_id_decided && !self.has_saved_decided_id {
             self.has_saved_decided_id = true;
-            let epochs = Epochs {
-                origin: leader_origin,
-                ..epochs
-            };
+            let epochs = Epochs { origin, ..epochs };
             out.push(Action::SaveEpochs { epochs, adopt: false });
         }
     }

@@ -10,6 +10,7 @@ pub(super) enum LearnerStage {
         retry_at: Option<Millis>,
         pause_ms: i64,
         tries: u32,
+        give_up_at: Millis,
     },
     /// The hello was sent.
     Greeting,

@@ -2,16 +2,41 @@
 //!
 //! Each step that writes to the disk has a stage in which the learner takes no packets.
 
+use alloc::sync::Arc;
+
 use ids::{Epoch, Millis, Zxid};
 use probe::Probe;
 
+use super::acks::Acks;
 use super::{Learner, LearnerStage};
+use crate::config::{ConfigTextError, EnsembleConfig};
 use crate::history::History;
 use crate::message::Packet;
+use crate::origin::DataOrigin;
 use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
 use crate::vote::ABSTAINING;
 
 impl Learner {
+    /// Handles the leader's ENSEMBLE packet.
+    pub(super) fn on_ensemble(&mut self, leader_origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
+        self.origins.on_ensemble(leader_origin);
+        let has_left = self.leave_if_other_ensemble(epochs, out);
+        if !has_left && self.is_serving() {
+            self.origins.save_id_once_decided(epochs, out);
+        }
+    }
+
+    /// Ends the term without a change on disk, if this member must not adopt the leader's history. Returns whether it
+    /// did so.
+    fn leave_if_other_ensemble(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
+        let is_refused = self.origins.refuse_leader(self.leader, self.epoch, epochs, out);
+        if is_refused {
+            let reason = "the leader belongs to another ensemble";
+            self.abort(CloseReason::OtherEnsemble, reason, out);
+        }
+        is_refused
+    }
+
     /// Handles LEADERINFO: promises `epoch`, unless this member has promised a later one.
     pub(super) fn on_epoch(&mut self, history: &History, epochs: Epochs, epoch: Epoch, out: &mut Outbox) {
         self.epoch = epoch;
@@ -32,7 +57,7 @@ impl Learner {
         self.stage = LearnerStage::Promising;
         let epochs = Epochs {
             accepted: epoch,
-            origin: self.origin_to_promise_with(epochs.origin),
+            origin: self.origins.origin_to_promise_with(epochs.origin),
             ..epochs
         };
         out.push(Action::SaveEpochs { epochs, adopt: false });
@@ -42,7 +67,7 @@ impl Learner {
     fn promise(&mut self, history: &History, current_epoch: Option<Epoch>, out: &mut Outbox) {
         self.stage = LearnerStage::Promised;
 
-        let abstains = !self.standing.counts(self.occasion);
+        let abstains = !self.origins.counts();
         let can_count = !abstains && current_epoch.is_some();
         let (last, current_epoch) = if self.wants_snapshot && can_count && self.leader_is_ringkeeper {
             // The usual request for a snapshot omits the epoch, and so is not counted as a promise. The quorum may need
@@ -75,7 +100,7 @@ impl Learner {
             Packet::Diff { last } | Packet::Snap { last } => last > history.last(),
             _ => false,
         };
-        if self.standing.is_seed() && extends_history {
+        if self.origins.standing().is_seed() && extends_history {
             out.push(Action::LogEvent(ZabEvent::AdvancesRestoredState {
                 leader: self.leader,
             }));
@@ -169,6 +194,17 @@ impl Learner {
         self.adopt_epoch(history, epochs, out);
     }
 
+    /// Takes the configuration from NEWLEADER, if there is one and reconfiguration is enabled.
+    fn learn_config(&mut self, text: Option<&str>) -> Result<(), ConfigTextError> {
+        if let Some(text) = text
+            && self.electorate.is_dynamic()
+        {
+            let config = EnsembleConfig::parse(text)?;
+            self.electorate.on_new_leader(Arc::new(config));
+        }
+        Ok(())
+    }
+
     /// Saves the epoch once the log is durable. In the opposite order, a crash in between would leave a member that
     /// claims this epoch's history without having it.
     pub(super) fn adopt_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
@@ -179,7 +215,7 @@ impl Learner {
         self.stage = LearnerStage::SavingEpoch;
         let epochs = Epochs {
             current: self.epoch,
-            origin: self.origin_to_save(epochs.origin),
+            origin: self.origins.origin_to_save(epochs.origin),
             ..epochs
         };
         let adopt = self.is_adopting;
@@ -224,7 +260,7 @@ impl Learner {
         out.push(Action::LogEvent(ZabEvent::Synced { learner: self.me }));
 
         // The leader needs no ACK for what is already committed and on disk.
-        self.acked = history.committed().min(history.durable());
+        self.acks = Acks::new(self.link, history.committed().min(history.durable()));
         self.acknowledge(history, out);
     }
 
