@@ -134,14 +134,14 @@ pub(crate) async fn check<D: Disk>(
     })
 }
 
-/// Checks whether a member's log ends before the zxid that its identity records. Call this before the log is opened,
+/// Checks whether the log ends before the zxid that its identity records. Call this before the log is opened,
 /// which would wipe the remains of a damaged end.
 pub(crate) async fn shortened_log<D: Disk>(
     disk: &D,
     paths: &DataPaths,
     identity_file: &IdentityFile<D>,
 ) -> Option<ShortLog> {
-    let recorded = identity_file.identity.as_ref()?.reached_as_member(paths.generation);
+    let recorded = identity_file.identity.as_ref()?.reached_in(paths.generation);
     // If the newest segment begins at or after the recorded zxid, the log need not be read.
     if newest_segment(disk, paths).await?.prev_seq >= recorded.to_u64() {
         return None;

@@ -63,10 +63,9 @@ impl Identity {
         Identity::decode(&bytes)
     }
 
-    /// Returns the zxid that the log of `generation` must reach, if a member recorded one for that log. Otherwise
-    /// returns zero.
-    pub(crate) fn reached_as_member(&self, generation: u64) -> Zxid {
-        let applies = self.member.is_some() && self.log.is_some_and(|log| log.generation == generation);
+    /// Returns the zxid that the log of `generation` must reach, or zero if none is recorded for that log.
+    pub(crate) fn reached_in(&self, generation: u64) -> Zxid {
+        let applies = self.log.is_some_and(|log| log.generation == generation);
         if applies { self.reached } else { Zxid::ZERO }
     }
 

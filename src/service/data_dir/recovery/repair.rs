@@ -301,7 +301,7 @@ impl<D: Disk> DirRepair<'_, D> {
         let snapshot_zxid = self.newest_snapshot().await?;
         let recorded = match &identity_file.identity {
             Some(identity) if self.is_standalone() => identity.reached_as_standalone(),
-            Some(identity) => identity.reached_as_member(paths.generation),
+            Some(identity) => identity.reached_in(paths.generation),
             None => Zxid::ZERO,
         };
 
