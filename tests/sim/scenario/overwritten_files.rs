@@ -40,6 +40,12 @@ enum Tool {
     Renaming,
 }
 
+/// Replaces each file of a stopped server with a new one that has the same contents, as a move to another disk does.
+pub(crate) fn move_to_new_disk(ensemble: &SimEnsemble, node: NodeId) {
+    let files = read_files(ensemble, node, "");
+    write_files(ensemble, node, &files, Tool::Renaming);
+}
+
 fn read_files(ensemble: &SimEnsemble, node: NodeId, prefix: &str) -> Files {
     let read = |path: PathBuf| {
         let bytes = ensemble.disk(node, |disk| disk.bytes(&path)).expect("it was listed");

@@ -67,6 +67,21 @@ fn the_first_server_can_restart_as_soon_as_it_has_served() {
     });
 }
 
+/// A supervisor lists the hosts that it has discovered, and restarts all servers whenever it finds another.
+#[test]
+fn servers_whose_list_grows_before_any_client_connects_create_an_ensemble() {
+    for_seeds(2, |seed| {
+        let mut ensemble = prepare_static(seed, 3);
+        for count in 1..=3 {
+            let known = &THREE[..count];
+            ensemble.kill(known);
+            spawn_with(&mut ensemble, known, &list_of(known, &[]));
+            ensemble.run_for(10 * SECOND);
+        }
+        ensemble.create(0, "/created", b"");
+    });
+}
+
 /// Returns the list of Altinity's manifest, in which the first member is a quorum by itself.
 fn weighted_list() -> Arc<EnsembleConfig> {
     let weights = "group.1=1:2:3\nweight.1=10\nweight.2=1\nweight.3=1";

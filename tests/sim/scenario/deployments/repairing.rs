@@ -2,8 +2,9 @@
 //! keep their volumes.
 
 use super::{THREE, with_wildcard};
-use crate::ensemble::{Settings, SimEnsemble};
+use crate::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use crate::lists::{assert_all_have, spawn_with};
+use crate::overwritten_files::move_to_new_disk;
 use crate::request::NO_WATCH;
 use crate::{SEEDS, for_seeds};
 use sim::faults::Fault;
@@ -59,5 +60,40 @@ fn servers_that_all_get_new_addresses_keep_their_data() {
         }
         ensemble.restart(&THREE);
         assert_all_have(&ensemble, &THREE, "/kept");
+    });
+}
+
+/// A migration of the claims, or a restore by a backup tool that copies files, stops all pods first.
+#[test]
+fn servers_whose_files_were_all_copied_serve_once_all_of_them_run() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        ensemble.create(0, "/kept", b"");
+        for node in THREE {
+            ensemble.terminate(node);
+            move_to_new_disk(&ensemble, node);
+        }
+
+        ensemble.spawn(&[0, 1]);
+        ensemble.run_for(INIT_LIMIT);
+        assert!(ensemble.status().iter().all(|status| !status.is_serving));
+        ensemble.spawn(&[2]);
+        assert_all_have(&ensemble, &THREE, "/kept");
+    });
+}
+
+#[test]
+fn servers_whose_files_are_copied_one_at_a_time_keep_serving() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        for node in THREE {
+            ensemble.terminate(node);
+            move_to_new_disk(&ensemble, node);
+            ensemble.run_for(SECOND);
+            ensemble.create((node + 1) % 3, &format!("/{node}"), b"");
+            ensemble.restart(&[node]);
+            ensemble.run_for(SECOND);
+        }
+        assert_all_have(&ensemble, &THREE, "/2");
     });
 }

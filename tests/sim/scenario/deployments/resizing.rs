@@ -119,3 +119,17 @@ fn three_pods_shrink_to_an_ensemble_of_one() {
         assert_all_have(&ensemble, &[0], "/kept");
     });
 }
+
+/// With one replica, Bitnami's image writes no `server.` line. That looks like a member whose list was lost.
+#[test]
+fn three_pods_do_not_shrink_to_a_standalone_server_without_a_command() {
+    for_seeds(2, |seed| {
+        let mut ensemble = start_with_data(seed, &THREE);
+        ensemble.kill(&THREE);
+        ensemble.change_setup(|setup| setup.deployment.is_standalone = true);
+        ensemble.add_config_line("standaloneEnabled=true");
+        ensemble.spawn(&[0]);
+        let cause = ensemble.wait_for_exit(0);
+        assert!(cause.contains("ringkeeper detach"), "{cause}");
+    });
+}
