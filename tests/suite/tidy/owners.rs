@@ -1,4 +1,4 @@
-//! The server's state is divided into small types, so that a reader can tell what a change may break.
+//! State is divided into small types, so that a reader can tell what a change may break.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,8 @@ use regex::Regex;
 
 use super::{assert_no_problems, rust_files, without_tests};
 
+/// The folders whose types are limited. Each is one crate, so a name identifies a type within it.
+const FOLDERS: [&str; 3] = ["src/pure/zab/", "src/service/data_dir/", "src/service/server/"];
 /// The most fields of one struct.
 const FIELDS_MAX: usize = 20;
 /// The most files with methods of one type.
@@ -20,7 +22,7 @@ fn types_have_few_fields() {
 
     let mut problems = Vec::new();
     let mut total = 0;
-    for (path, text) in sources_in("src/service/server/") {
+    for (path, text) in FOLDERS.into_iter().flat_map(sources_in) {
         for found in structs.captures_iter(&text) {
             let name = &found[1];
             let count = fields.find_iter(&found[2]).count();
@@ -36,29 +38,29 @@ fn types_have_few_fields() {
 }
 
 #[test]
-fn the_servers_types_have_methods_in_few_files() {
-    let files = files_by_type("src/service/server/");
-    assert!(
-        files.len() > 50,
-        "only {} types were found: the parser is broken",
-        files.len()
-    );
-
+fn types_have_methods_in_few_files() {
     let mut problems = Vec::new();
-    for (name, paths) in files {
-        if paths.len() > FILES_MAX {
-            problems.push(format!("{name} has methods in {paths:?}"));
+    for folder in FOLDERS {
+        let files = files_by_type(folder);
+        let count = files.len();
+        assert!(
+            count > 10,
+            "only {count} types were found in {folder}: the parser is broken"
+        );
+
+        for (name, paths) in files {
+            if paths.len() > FILES_MAX {
+                problems.push(format!("{name} has methods in {paths:?}"));
+            }
         }
     }
     assert_no_problems(problems);
 }
 
 #[test]
-fn the_peer_and_the_tree_have_methods_in_few_files() {
-    for (folder, name) in [("src/pure/zab/", "Peer"), ("src/pure/tree/", "Tree")] {
-        let paths = &files_by_type(folder)[name];
-        assert!(paths.len() <= FILES_MAX, "{name} has methods in {paths:?}");
-    }
+fn the_tree_has_methods_in_few_files() {
+    let paths = &files_by_type("src/pure/tree/")["Tree"];
+    assert!(paths.len() <= FILES_MAX, "Tree has methods in {paths:?}");
 }
 
 /// Returns the product code in `folder` by path, without tests.
