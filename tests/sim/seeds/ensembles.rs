@@ -35,6 +35,7 @@ keeps_its_guarantees! {
     lasting_faults_leave_a_quorum_that_serves: Lasting, 10;
     chaos_keeps_the_guarantees: Chaos, 36;
     short_faults_cost_the_clients_only_time: Blips, 12;
+    copies_repairs_and_strangers_keep_the_guarantees: Operators, 16;
 }
 
 #[test]
@@ -43,6 +44,14 @@ fn recover_and_restore_keep_the_guarantees() {
         profile: Profile::Chaos,
     };
     assert_passes(&trial, 1..=25);
+}
+
+#[test]
+fn replaced_members_that_return_keep_the_guarantees() {
+    let trial = DisasterTrial {
+        profile: Profile::Operators,
+    };
+    assert_passes(&trial, 1..=10);
 }
 
 #[test]
