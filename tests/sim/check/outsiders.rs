@@ -17,9 +17,11 @@ use crate::faults::operators::Outsider;
 use crate::network::{NodeId, NodeSet, contains, nodes_of, only, set_of};
 use crate::schedule::{Micros, SECOND};
 
-/// The time within which a replaced member that serves must hear a reachable member, and stop. Members dial each other
-/// at least once per second.
+/// The time within which a replaced member that serves must hear a reachable member, and stop. A member without a
+/// leader dials the others at least once per second.
 pub const NOTICE_TIME: Micros = 2 * SECOND;
+/// The same time if the survivor serves alone, and so dials nobody. The replaced leader looks for it every 10 s.
+pub const SEARCH_TIME: Micros = 11 * SECOND;
 /// The longest time for which a healthy quorum may lack a leader. A leader without enough learners gives up after 2 s.
 pub const LEADERLESS_MAX: Micros = 3 * SECOND;
 
@@ -110,7 +112,7 @@ impl Outsiders {
         }
     }
 
-    /// Checks that a replaced member does not serve if it could hear a member since its start, or for [`NOTICE_TIME`].
+    /// Checks that a replaced member does not serve if it could hear a member since its start, or for long enough.
     fn check_replaced(&self, node: NodeId, facts: Facts<'_>) -> Result<(), String> {
         let process = &self.running[&node];
         // A restore may be a rehearsal, so it does not stop the original members.
@@ -120,7 +122,9 @@ impl Outsiders {
             return Ok(());
         }
 
-        let since = process.started_at.max(facts.now.saturating_sub(NOTICE_TIME));
+        let is_survivor_alone = facts.rules.plan.has(|fault| fault.sole_survivor().is_some());
+        let time_allowed = if is_survivor_alone { SEARCH_TIME } else { NOTICE_TIME };
+        let since = process.started_at.max(facts.now.saturating_sub(time_allowed));
         let is_heard = |member: &NodeId| {
             facts
                 .rules

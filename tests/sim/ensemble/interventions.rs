@@ -10,7 +10,7 @@ use std::ops::{Range, RangeInclusive};
 use support::random::Random;
 
 use super::trial::RunParams;
-use crate::check::outsiders::{LEADERLESS_MAX, NOTICE_TIME};
+use crate::check::outsiders::{LEADERLESS_MAX, NOTICE_TIME, SEARCH_TIME};
 use crate::choice::{pick_weighted, shuffled_nodes};
 use crate::faults::damage::Damage;
 use crate::faults::operators::{Intervention, Outsider};
@@ -336,15 +336,16 @@ pub fn return_of_lost_hosts(random: &mut Random, servers: usize, first_outsider:
 
     let mut plan = FaultPlan::default();
     let hosts: NodeSet = set_of(lost.iter().map(|member| first_outsider + member));
-    let mut heard_from = 0;
+    let mut noticed_by = NOTICE_TIME;
     if random.chance(CUT_OFF_PERCENT) {
         let end = random.micros_in(LAG);
         let other = first_nodes(servers);
         plan.add(0, end, Fault::Partition { one: hosts, other });
-        heard_from = end + AFTERMATH;
+        let is_alone = matches!(remedy, Remedy::RecoverAlone { .. });
+        noticed_by = end + AFTERMATH + if is_alone { SEARCH_TIME } else { NOTICE_TIME };
     }
 
-    plan.quiet_from = heard_from + NOTICE_TIME + CHECKED_TIME;
+    plan.quiet_from = noticed_by + CHECKED_TIME;
     let end = plan.quiet_from;
     for member in lost {
         let node = first_outsider + member;
