@@ -18,7 +18,7 @@ use storage::disk::BLOCK;
 use crate::model::Zxid;
 use layout::{mirror, snapshot};
 use registers::read_epoch_slots;
-pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, erase_member, read_epochs, read_recorded_end};
+pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, read_epochs, read_recorded_end};
 pub use segment::Segment;
 use segment::{SegmentId, last_zxid_of_batch};
 

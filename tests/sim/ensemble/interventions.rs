@@ -208,9 +208,8 @@ impl Planner<'_> {
             runs_at += RESTART_TIME;
         }
 
-        // In these two cases, the files do not show that the server was a member.
-        let may_be_standalone = matches!(mishap, Mishap::Wipe | Mishap::Damage(Damage::RanStandalone));
-        if self.random.chance(LOST_LIST_PERCENT) && !may_be_standalone {
+        // A server without data cannot know that it was a member.
+        if self.random.chance(LOST_LIST_PERCENT) && mishap != Mishap::Wipe {
             let restored_at = runs_at + self.random.micros_in(LOST_LIST_TIME);
             self.plan.add(starts_at - MILLI, restored_at, Fault::LostList { node });
             runs_at = restored_at + RESTART_TIME;

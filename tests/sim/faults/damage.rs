@@ -91,8 +91,6 @@ pub enum Damage {
     DeletedLastSegment,
     /// All segments are deleted.
     DeletedLog,
-    /// `identity` names no member, as after a standalone run. The member must assume that its log has writes of its own.
-    RanStandalone,
     /// The newest segment in use has zeros instead of its newest settled batches. That remains of an older copy once
     /// the server has written the last block again.
     OlderCopy {
@@ -138,7 +136,6 @@ enum Kind {
     ErasedEnd,
     DeletedLastSegment,
     DeletedLog,
-    RanStandalone,
     OlderCopy,
     ForeignSnapshot,
 }
@@ -158,7 +155,6 @@ impl Damage {
             (Kind::ErasedEnd, 6 * down_weight),
             (Kind::DeletedLastSegment, 4 * down_weight),
             (Kind::DeletedLog, 2 * down_weight),
-            (Kind::RanStandalone, 6 * down_weight),
             (Kind::OlderCopy, 4 * running_weight),
             (Kind::ForeignSnapshot, 2 * running_weight),
         ];
@@ -179,7 +175,6 @@ impl Damage {
             Kind::ErasedEnd => Damage::ErasedEnd,
             Kind::DeletedLastSegment => Damage::DeletedLastSegment,
             Kind::DeletedLog => Damage::DeletedLog,
-            Kind::RanStandalone => Damage::RanStandalone,
             Kind::OlderCopy => Damage::OlderCopy {
                 batch_choice: random.bits() as u16,
             },
@@ -259,7 +254,6 @@ impl Damage {
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
             Damage::ShortenedLastSegment => shorten_last_segment(disk),
             Damage::ErasedEnd => erase_end(disk),
-            Damage::RanStandalone => erase_member(disk),
             Damage::OlderCopy { batch_choice } => erase_settled_batches(disk, batch_choice),
             Damage::ForeignSnapshot => add_snapshot(disk),
             Damage::WrongSnapshots { byte_choice } => flip_in_each(disk, files_named(disk, "snapshot"), byte_choice),
@@ -346,14 +340,6 @@ fn erase_end(disk: &MemDisk) -> Vec<PathBuf> {
     };
     disk.corrupt(&path, |bytes| bytes[offset..].fill(0));
     vec![path]
-}
-
-fn erase_member(disk: &MemDisk) -> Vec<PathBuf> {
-    let path = register_named(disk, "identity");
-    if let Some(path) = &path {
-        disk.corrupt(path, |bytes| files::erase_member(bytes));
-    }
-    Vec::from_iter(path)
 }
 
 fn erase_settled_batches(disk: &MemDisk, batch_choice: u16) -> Vec<PathBuf> {

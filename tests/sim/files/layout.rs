@@ -86,7 +86,6 @@ pub(super) mod epochs {
 /// The value of the register `identity`.
 pub(super) mod identity {
     pub(crate) const HAS_LOG: usize = 1;
-    pub(crate) const MEMBER: usize = 2;
     pub(crate) const GENERATION: usize = 10;
     pub(crate) const SALT: usize = 18;
     pub(crate) const REACHED: usize = 26;

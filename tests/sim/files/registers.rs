@@ -58,15 +58,6 @@ pub fn read_recorded_end(register: &[u8]) -> Option<RecordedEnd> {
     })
 }
 
-/// Changes the register `identity`, so that it names no member.
-pub fn erase_member(register: &mut [u8]) {
-    for block in register.chunks_mut(BLOCK).filter(|block| valid_slot(block).is_some()) {
-        block[SLOT_VALUE_AT..][identity::MEMBER..identity::GENERATION].fill(u8::MAX);
-        let checksum = slot_checksum(&block[..slot::LEN]);
-        block[slot::CRC..slot::NUMBER].copy_from_slice(&checksum.to_le_bytes());
-    }
-}
-
 /// Returns the values of a register's valid slots, newest first.
 fn values(register: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut slots: Vec<&[u8]> = register.chunks(BLOCK).filter_map(valid_slot).collect();
