@@ -20,10 +20,9 @@ mod tests;
 use stateright::{Model, Property};
 
 use crate::members::lists::{MEMBERS, ORDINARY_WRITE};
-use crate::members::state::Data;
 use elections::Election;
 use quorums::{Quorums, Weights};
-use state::{Budget, Ensemble};
+use state::{Budget, Data, Ensemble};
 
 const ONE_HISTORY: &str = "all members commit the same history";
 const COMPLETE_LEADERS: &str = "every later leader has all that any member has committed";

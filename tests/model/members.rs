@@ -1,4 +1,5 @@
-//! Model of the members: elections, replication, changes of the member list, restarts, lost data and `recover`.
+//! Model of the members: elections, replication, changes of the member list, restarts, lost data, older copies,
+//! `recover` and `restore`.
 //!
 //! Any voter may try to lead at any time, so the model also covers handovers and does not depend on how votes are
 //! exchanged. The configuration file always has the first list, as in a container that generates it at each start.
@@ -7,24 +8,27 @@
 //!
 //! A function that takes a step returns `None` if that step is not possible in the given state.
 
+mod elections;
+mod faults;
 pub(crate) mod lists;
 pub(crate) mod log;
 mod properties;
-pub(crate) mod state;
+mod standing;
+mod state;
 mod tests;
 
+use ids::Epoch;
 use stateright::{Model, Property};
+use zab::origin::DataOrigin;
+use zab::outbox::Epochs;
 
-use lists::{Change, List, Lists, MEMBERS, MemberSet, ORDINARY_WRITE, Position, members_of};
+use lists::{Change, List, Lists, MEMBERS, MemberSet, ORDINARY_WRITE, Position};
 use log::{Entry, Log};
-use state::{Data, Ensemble, Histories, Member, Origin, Role};
+use state::{Ensemble, Member, ORIGINAL, Operator, Role, shorten, terms_until};
 
 const ONE_HISTORY: &str = "all leaders of an ensemble commit the same history";
 const CURRENT_SYNC: &str = "a sync covers every committed write";
-
-/// The number of epochs that `recover` skips. Skipped epochs do not count towards `epoch_max`, so epochs are compared
-/// with that bound modulo this number.
-const EPOCH_GAP: u8 = 16;
+const ONE_NEW_ENSEMBLE: &str = "one restore or recovery starts one ensemble";
 
 /// The bounds of a search.
 #[derive(Clone, Copy, Debug)]
@@ -33,13 +37,41 @@ struct Members {
     first_list: MemberSet,
     /// The lists that a leader may propose. `ORDINARY_WRITE` changes no list.
     proposals: &'static [MemberSet],
+    /// The last epoch, without those that `restore` and `recover` skip.
     epoch_max: u8,
     log_len_max: u8,
     /// Whether members may be damaged or wiped.
     loses_data: bool,
     /// Whether an operator may run `recover`, once and on any member.
     recovers: bool,
+    restores: Restores,
+    /// The members of whose files an operator may keep one copy, and put it back at any later time.
+    copied: MemberSet,
+    /// Whether any member may be moved to a new disk, which makes it a copy that lacks nothing.
+    moves_files: bool,
+    exceeded: Option<Limit>,
     bug: Option<Bug>,
+}
+
+/// How often an operator may run `restore`. There is one backup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Restores {
+    Never,
+    /// Once on each member, at any time.
+    Once,
+    /// The search starts with all members restored, and one may be restored a second time.
+    Again,
+}
+
+/// A condition that the product needs for its guarantees. A search stays within it, unless it is to show the violation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Limit {
+    /// If several members get older copies, one member keeps each committed write together with its epoch.
+    OneMemberKeepsEachWrite,
+    /// A member is restored a second time only while no member has a tentative id.
+    IdIsDecidedBeforeSecondRestore,
+    /// At a second restore, the clock has passed the epochs that were used since the first.
+    ClockAdvances,
 }
 
 /// A deliberate deviation from the code.
@@ -51,14 +83,32 @@ enum Bug {
     TrustsConfiguration,
     /// A member finds the committed list in its log, but does not store it.
     ListNotStored,
-    /// A leader counts the promise of a member whose data is in this state.
-    PromiseCounts(Data),
+    /// The promise of a damaged member counts.
+    DamagedCounts,
+    /// The promise of a wiped member counts.
+    WipedCounts,
     /// A leader answers a sync without a round of confirmations.
     UnconfirmedSync,
     /// A recovered survivor leads with its old ensemble id.
     RecoveryKeepsId,
     /// The promises of wiped members still count after the survivor's first term.
     SeedNeverEnds,
+    /// A restored member keeps the id of the original ensemble.
+    RestoreKeepsId,
+    /// Every first leader makes the same id from a seed.
+    RestoresShareId,
+    /// The promise of a restored member still counts once the id is decided.
+    SeedAlwaysCounts,
+    /// The promise of a copy counts although a voter is absent.
+    CopyCounts,
+    /// A copy counts although a voter is empty.
+    EmptyDoesNotOppose,
+    /// A copy is intact once it has promised an epoch.
+    PromiseEndsCopy,
+    /// A restored member forgets which epoch it has promised.
+    SeedForgetsPromise,
+    /// A member that does not count joins a leader that has no quorum without it.
+    JoinsWithoutQuorum,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,6 +144,14 @@ enum Step {
         id: u8,
         from: u8,
     },
+    /// An active leader saves its ensemble id as decided.
+    DecideId {
+        leader: u8,
+    },
+    /// A follower saves its leader's id as decided.
+    LearnId {
+        id: u8,
+    },
     Restart {
         id: u8,
         source: ListSource,
@@ -105,6 +163,21 @@ enum Step {
         id: u8,
     },
     Recover {
+        id: u8,
+    },
+    Restore {
+        id: u8,
+    },
+    /// An operator keeps a copy of a member's files.
+    CopyFiles {
+        id: u8,
+    },
+    /// That copy replaces the files of the stopped member.
+    PutBackFiles {
+        id: u8,
+    },
+    /// A member restarts from a copy of its current files.
+    MoveFiles {
         id: u8,
     },
 }
@@ -125,12 +198,35 @@ impl Model for Members {
     type Action = Step;
 
     fn init_states(&self) -> Vec<Ensemble> {
-        let members = [Member::new(self.configured()); _];
-        vec![Ensemble {
-            members,
-            histories: Histories::default(),
-            has_recovered: false,
-        }]
+        // A search with `restore` starts when the backup is taken.
+        let log = if self.restores == Restores::Never {
+            Log::default()
+        } else {
+            faults::backup()
+        };
+        let epoch = Epoch::new(log.last().epoch.into());
+        let epochs = Epochs {
+            accepted: epoch,
+            current: epoch,
+            origin: DataOrigin::Decided(ORIGINAL),
+        };
+        let member = Member {
+            log,
+            ..Member::new(self.configured(), epochs)
+        };
+        let mut state = Ensemble {
+            members: [member; _],
+            histories: [None; _],
+            new_ids: 0,
+            operator: Operator::default(),
+        };
+        state.histories[0] = Some(log);
+        if self.restores == Restores::Again {
+            for id in 0..MEMBERS {
+                self.restore(&mut state, id).expect("a restored member starts");
+            }
+        }
+        vec![state]
     }
 
     fn actions(&self, state: &Ensemble, steps: &mut Vec<Step>) {
@@ -148,16 +244,22 @@ impl Model for Members {
                 id,
                 leader,
                 by_snapshot,
-            } => join(&mut next, id, leader, by_snapshot)?,
+            } => self.join(&mut next, id, leader, by_snapshot)?,
             Step::Copy { id } => copy_entry(&mut next, id)?,
             Step::AckNewLeader { id } => ack_new_leader(&mut next, id)?,
             Step::Commit { leader } => self.commit(&mut next, leader)?,
             Step::Propose { leader, voters } => self.propose(next.member_mut(leader), leader, voters)?,
             Step::LearnList { id, from } => learn_list(next.member_mut(id), from, state.member(from))?,
-            Step::Restart { id, source } => self.restart(next.end_term(id), source),
-            Step::Damage { id } => damage(next.end_term(id))?,
+            Step::DecideId { leader } => elections::decide_id(next.member_mut(leader))?,
+            Step::LearnId { id } => elections::learn_id(&mut next, id)?,
+            Step::Restart { id, source } => self.restart(next.end_term(id), id, source)?,
+            Step::Damage { id } => faults::damage(next.end_term(id), id)?,
             Step::Wipe { id } => self.wipe(&mut next, id)?,
-            Step::Recover { id } => recover(&mut next, id),
+            Step::Recover { id } => faults::recover(&mut next, id)?,
+            Step::Restore { id } => self.restore(&mut next, id)?,
+            Step::CopyFiles { id } => next.operator.copies[usize::from(id)] = faults::copy_of(state.member(id), id),
+            Step::PutBackFiles { id } => self.put_back_files(&mut next, id)?,
+            Step::MoveFiles { id } => *next.end_term(id) = faults::copy_of(state.member(id), id)?,
         }
         (next != *state).then_some(next)
     }
@@ -171,14 +273,16 @@ impl Members {
     /// Adds the steps that the member `id` may take in elections, replication and changes of the list.
     fn protocol_steps(&self, state: &Ensemble, id: u8, steps: &mut Vec<Step>) {
         let member = state.member(id);
-        if member.accepted_epoch % EPOCH_GAP < self.epoch_max {
+        if terms_until(member.accepted_epoch) < self.epoch_max {
             let all_sets = 0..1 << MEMBERS;
             let sets_with_member = all_sets.filter(|set| lists::contains(*set, id));
             steps.extend(sets_with_member.map(|voters| Step::Elect { leader: id, voters }));
         }
 
         for other in (0..MEMBERS).filter(|other| *other != id) {
-            steps.push(Step::LearnList { id, from: other });
+            if state.member(other).lists.committed > member.lists.committed {
+                steps.push(Step::LearnList { id, from: other });
+            }
             if state.member(other).leads() {
                 for by_snapshot in [false, true] {
                     steps.push(Step::Join {
@@ -196,24 +300,16 @@ impl Members {
                 steps.push(Step::Propose { leader: id, voters });
             }
         }
-        steps.extend([Step::Copy { id }, Step::AckNewLeader { id }]);
+        if member.leader().is_some() {
+            steps.extend([Step::Copy { id }, Step::AckNewLeader { id }]);
+        }
+        if matches!(member.origin, DataOrigin::Tentative(_)) {
+            steps.extend([Step::DecideId { leader: id }, Step::LearnId { id }]);
+        }
     }
 
-    /// Adds the restarts, losses and recoveries that may happen to the member `id`.
-    fn fault_steps(&self, state: &Ensemble, id: u8, steps: &mut Vec<Step>) {
-        let member = state.member(id);
-        let restart = |source| Step::Restart { id, source };
-        steps.push(restart(ListSource::CurrentList));
-        if member.lists != Lists::only(self.configured()) {
-            steps.extend([restart(ListSource::Log), restart(ListSource::Snapshot)]);
-        }
-
-        if self.loses_data {
-            steps.extend([Step::Damage { id }, Step::Wipe { id }]);
-        }
-        if self.recovers && !state.has_recovered && member.data == Data::Intact {
-            steps.push(Step::Recover { id });
-        }
+    fn exceeds(&self, limit: Limit) -> bool {
+        self.exceeded == Some(limit)
     }
 
     fn has(&self, bug: Bug) -> bool {
@@ -234,50 +330,6 @@ impl Members {
             lists
         };
         lists.is_quorum(members)
-    }
-
-    /// Makes `voters` promise the member `id` a new epoch, as in `Leader::on_hello` and `Leader::on_promise`.
-    fn elect(&self, state: &mut Ensemble, id: u8, voters: MemberSet) -> Option<()> {
-        let leader = *state.member(id);
-        let may_lead = leader.data == Data::Intact && leader.lists.committed.contains(id);
-        if !may_lead || !members_of(voters).all(|voter| self.promise_counts(state.member(voter), &leader)) {
-            return None;
-        }
-        let last_promise = members_of(voters)
-            .map(|voter| state.member(voter).accepted_epoch)
-            .max()?;
-        let epoch = last_promise + 1;
-        if epoch % EPOCH_GAP > self.epoch_max || !self.is_quorum(leader.lists, voters) {
-            return None;
-        }
-
-        for voter in members_of(voters) {
-            state.end_term(voter).accepted_epoch = epoch;
-        }
-        let leader = state.member_mut(id);
-        leader.role = Role::Elected;
-        leader.current_epoch = epoch;
-        if leader.origin == Origin::Seed {
-            leader.origin = if self.has(Bug::RecoveryKeepsId) {
-                Origin::Original
-            } else {
-                Origin::Recovered
-            };
-        }
-        Some(())
-    }
-
-    /// Returns whether `leader` may count the promise of `voter` toward its quorum.
-    fn promise_counts(&self, voter: &Member, leader: &Member) -> bool {
-        let is_survivor =
-            leader.origin == Origin::Seed || (leader.origin == Origin::Recovered && self.has(Bug::SeedNeverEnds));
-        let data_allows_promise = match voter.data {
-            Data::Intact => voter.vote() <= leader.vote(),
-            Data::Wiped if is_survivor => true,
-            data => self.has(Bug::PromiseCounts(data)),
-        };
-        let has_no_newer_list = voter.lists.committed.version <= leader.lists.committed.version;
-        data_allows_promise && voter.shares_ensemble_with(leader) && has_no_newer_list
     }
 
     /// Activates the leader `id` or commits its next entry, as in `Leader::activate` and `Leader::commit`.
@@ -309,65 +361,12 @@ impl Members {
             return None;
         }
         leader.append(Entry {
-            epoch: leader.current_epoch,
+            epoch: shorten(leader.current_epoch),
             leader: id,
             voters,
         });
         Some(())
     }
-
-    /// Rebuilds the lists of a restarted member from what it finds in `source`.
-    fn restart(&self, member: &mut Member, source: ListSource) {
-        if source == ListSource::CurrentList {
-            member.stored_list = member.lists.committed;
-        }
-        let replayed = match source {
-            ListSource::CurrentList | ListSource::Log => member.log.last_known_committed_list(),
-            ListSource::Snapshot => None,
-        };
-        let committed = match self.bug {
-            Some(Bug::TrustsConfiguration) => None,
-            Some(Bug::ListNotStored) => replayed,
-            // The newer of the two lists wins. `None` compares as the oldest.
-            _ => replayed.max(Some(member.stored_list)),
-        };
-        member.load_lists(committed.unwrap_or(self.configured()));
-        member.stored_list = member.lists.committed;
-    }
-
-    /// Makes a member lose all of its state.
-    fn wipe(&self, state: &mut Ensemble, id: u8) -> Option<()> {
-        // A wiped member forgets its promise. That is safe only if no other member still has an older epoch, so the
-        // model allows a wipe only then.
-        let promised = state.member(id).accepted_epoch;
-        if state.members.iter().any(|member| member.accepted_epoch < promised) {
-            return None;
-        }
-        *state.end_term(id) = Member {
-            data: Data::Wiped,
-            ..Member::new(self.configured())
-        };
-        Some(())
-    }
-}
-
-/// Runs `ringkeeper recover` on a member.
-fn recover(state: &mut Ensemble, id: u8) {
-    let survivor = state.end_term(id);
-    survivor.origin = Origin::Seed;
-    survivor.accepted_epoch += EPOCH_GAP;
-    state.has_recovered = true;
-}
-
-/// Makes an intact member lose its log.
-fn damage(member: &mut Member) -> Option<()> {
-    if member.data != Data::Intact {
-        return None;
-    }
-    member.log = Log::default();
-    member.data = Data::Damaged;
-    member.load_lists(member.stored_list);
-    Some(())
 }
 
 /// Makes a learner log its leader's next entry.
@@ -376,31 +375,6 @@ fn copy_entry(state: &mut Ensemble, id: u8) -> Option<()> {
     let leader = state.member(learner.leader()?);
     let entry = *leader.log.entries().get(usize::from(learner.log.len()))?;
     state.member_mut(id).append(entry);
-    Some(())
-}
-
-/// Makes a member accept the epoch of a leader, and truncate its log or adopt a snapshot.
-fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Option<()> {
-    let leader = *state.member(leader_id);
-    let member = state.end_term(id);
-    let is_admitted = member.shares_ensemble_with(&leader)
-        && member.accepted_epoch <= leader.current_epoch
-        && member.lists.committed.version <= leader.lists.committed.version;
-    let needs_snapshot = member.data != Data::Intact;
-    if !is_admitted || (needs_snapshot && !by_snapshot) {
-        return None;
-    }
-
-    // The notifications that name a leader also carry the committed list.
-    member.lists.apply(Change::Adopt(leader.lists.committed));
-    member.accepted_epoch = leader.current_epoch;
-    if by_snapshot {
-        member.adopt_snapshot(&leader);
-        member.role = Role::Following { leader: leader_id };
-    } else {
-        member.truncate(&leader);
-        member.role = Role::Copying { leader: leader_id };
-    }
     Some(())
 }
 
@@ -421,11 +395,10 @@ fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
 
 /// Gives `member` the newer committed list of `source`, whose id is `from`.
 fn learn_list(member: &mut Member, from: u8, source: &Member) -> Option<()> {
-    if source.lists.committed <= member.lists.committed {
-        return None;
-    }
     match (member.role, source.role) {
-        (Role::Looking, _) => member.lists.apply(Change::Adopt(source.lists.committed)),
+        (Role::Looking, _) if member.relation_to(source).may_adopt() => {
+            member.lists.apply(Change::Adopt(source.lists.committed))
+        }
         (Role::Following { leader }, Role::Active { .. }) if leader == from => member.activate_list(source),
         _ => return None,
     }

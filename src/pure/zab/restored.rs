@@ -118,7 +118,8 @@ impl EnsembleId {
     }
 
     /// Makes the id of one particular restore from its seed.
-    pub(crate) fn with_random_bits(self, random: EnsembleId) -> EnsembleId {
+    #[must_use]
+    pub fn with_random_bits(self, random: EnsembleId) -> EnsembleId {
         // With no bit set, the id would still be a seed.
         let random_bits = (random.to_u64() & RANDOM_MASK).max(1);
         EnsembleId::new(self.to_u64() | random_bits)
@@ -172,7 +173,7 @@ impl Epochs {
     }
 
     /// Returns the origin that an empty member stores when it promises an epoch to the holder of the recovery `seed`.
-    pub(crate) fn origin_after_promise(seed: EnsembleId) -> DataOrigin {
+    pub fn origin_after_promise(seed: EnsembleId) -> DataOrigin {
         DataOrigin::Tentative(seed.with_mark(PROMISE_MARK))
     }
 

@@ -1,11 +1,10 @@
 //! How terms begin and end: elections, connections to a leader, and lost data.
 
 use super::quorums::ListStage;
-use super::state::{Ensemble, Handler, Leader, Learner, Member, Role, Stage, ToLearner};
+use super::state::{Data, Ensemble, Handler, Leader, Learner, Member, Role, Stage, ToLearner};
 use super::{Bug, Commits};
 use crate::members::lists::{MEMBERS, MemberSet, contains, members_of, set_of};
 use crate::members::log::Entry;
-use crate::members::state::Data;
 
 /// An election: `voters`, which include `leader`, promise it `epoch`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,9 +3,8 @@
 //! An observer gets the same packets as a follower here. The quorums ignore its answers.
 
 use super::quorums::pair;
-use super::state::{Ensemble, Member, Stage, ToLeader, ToLearner};
+use super::state::{Data, Ensemble, Member, Stage, ToLeader, ToLearner};
 use super::{Bug, Commits, syncs};
-use crate::members::state::Data;
 
 impl Commits {
     /// Makes the learner `id` handle the next packet from its leader.

@@ -1,11 +1,10 @@
 //! A leader's steps: it proposes, counts acknowledgements, commits, and reports its durable zxid.
 
 use super::quorums::{ListStage, pair};
-use super::state::{Ensemble, Stage, ToLeader, ToLearner};
+use super::state::{Data, Ensemble, Stage, ToLeader, ToLearner};
 use super::{Bug, Commits, syncs};
 use crate::members::lists::{MEMBERS, MemberSet, set_of};
 use crate::members::log::Entry;
-use crate::members::state::Data;
 
 impl Commits {
     /// Makes the active leader `id` append and send a write or a list of `voters`.

@@ -7,7 +7,16 @@ use std::collections::VecDeque;
 use super::quorums::ListStage;
 use crate::members::lists::{MEMBERS, MemberSet, Position};
 use crate::members::log::{Entry, Log};
-use crate::members::state::Data;
+
+/// Whether a member has the data that it has acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Data {
+    Intact,
+    /// It has lost its log, but has its epochs and its stored list.
+    Damaged,
+    /// It has lost everything.
+    Wiped,
+}
 
 /// How often each kind of step may still happen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

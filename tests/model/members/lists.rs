@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ids::{Epoch, Sid, Zxid};
 use zab::config::EnsembleConfig;
 use zab::electorate::{ConfigReader, Electorate};
+use zab::standing;
 
 /// The number of members, including those that are not in a list.
 pub(crate) const MEMBERS: u8 = 3;
@@ -71,6 +72,7 @@ pub(crate) enum Change {
 thread_local! {
     static CHANGES: RefCell<BTreeMap<(Lists, Change), Lists>> = RefCell::default();
     static QUORUMS: RefCell<BTreeMap<Lists, [bool; 1 << MEMBERS]>> = RefCell::default();
+    static ROLES: RefCell<BTreeMap<(List, u8), standing::Role>> = RefCell::default();
 }
 
 impl Lists {
@@ -135,6 +137,12 @@ impl List {
         contains(self.voters, member)
     }
 
+    /// Returns the place of `member` in the quorums of this list.
+    pub(crate) fn role_of(self, member: u8) -> standing::Role {
+        let role = || standing::Role::of(Sid::new(member.into()), self.to_config().verifier());
+        ROLES.with_borrow_mut(|cache| *cache.entry((self, member)).or_insert_with(role))
+    }
+
     fn to_config(self) -> Arc<EnsembleConfig> {
         let text: String = members_of(self.voters)
             .map(|member| format!("server.{member}=host{member}:1:2\n"))
@@ -157,7 +165,8 @@ impl List {
 }
 
 impl Position {
-    fn to_zxid(self) -> Zxid {
+    /// Returns the zxid with the same numbers.
+    pub(crate) fn to_zxid(self) -> Zxid {
         Zxid::new(Epoch::new(self.epoch.into()), self.counter.into())
     }
 }

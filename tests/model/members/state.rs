@@ -3,13 +3,33 @@
 //! The model has no messages: a step reads the other members' states directly. Any member may be left out of a step,
 //! which covers lost messages and partitions.
 
+use ids::Epoch;
+use zab::origin::{DataOrigin, EnsembleId};
+use zab::outbox::Epochs;
+use zab::standing::Standing;
+
 use super::lists::{Change, List, Lists, MEMBERS, MemberSet, Position, set_of};
 use super::log::{Entry, Log};
+
+/// The id of the ensemble with which every search starts.
+pub(crate) const ORIGINAL: EnsembleId = EnsembleId::new(0x0123_4567_89ab_cdef);
+
+/// The most ensemble ids in a search: the original one, and one for each first term after `restore` or `recover`.
+const IDS_MAX: usize = 5;
+
+/// `restore` and `recover` skip a multiple of this many epochs.
+const SKIP_UNIT: u32 = zab::restored::EPOCH_GAP / 8;
+/// What [`SKIP_UNIT`] is in the epoch of a log entry. It exceeds every search's `epoch_max`.
+const SHORT_SKIP_UNIT: u32 = 8;
 
 /// What a member does.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Role {
     Looking,
+    /// Is a copy, and has seen every voter vote for this leader. Other members need not remember their election.
+    Promised {
+        leader: u8,
+    },
     /// Receives the history, and has not acknowledged NEWLEADER.
     Copying {
         leader: u8,
@@ -24,81 +44,76 @@ pub(crate) enum Role {
     },
 }
 
-/// Whether a member has the data that it has acknowledged.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Data {
-    Intact,
-    /// It has lost its log, but has its epochs and its stored list.
-    Damaged,
-    /// It has lost everything.
-    Wiped,
-}
-
-/// The ensemble to which a member's data belongs, which stands for the ensemble id. It has no meaning while the member
-/// is wiped.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Origin {
-    Original,
-    /// `recover` has run on the member, and the member has not been elected since. Its next election founds the
-    /// recovered ensemble.
-    Seed,
-    Recovered,
-}
-
-/// The longest history that a leader has committed in each ensemble. Only the properties depend on them.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Histories {
-    pub original: Log,
-    pub recovered: Log,
-}
-
 /// One member. Only `role` and `lists` are lost in a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Member {
     pub role: Role,
     pub lists: Lists,
-    pub accepted_epoch: u8,
-    pub current_epoch: u8,
+    pub accepted_epoch: Epoch,
+    pub current_epoch: Epoch,
+    pub origin: DataOrigin,
+    pub standing: Standing,
     pub log: Log,
     /// The committed list that is certainly on disk. The member may postpone storing a list, so `lists` can have a
     /// newer one.
     pub stored_list: List,
-    pub data: Data,
-    pub origin: Origin,
 }
 
 /// All members, and what they have committed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Ensemble {
     pub members: [Member; MEMBERS as usize],
-    pub histories: Histories,
-    /// Whether `recover` has run.
+    /// The longest history that a leader has committed under each ensemble id, or `None` before the first leader is
+    /// active. The original ensemble comes first.
+    pub histories: [Option<Log>; IDS_MAX],
+    /// The number of ids that leaders have made from a seed.
+    pub new_ids: u8,
+    pub operator: Operator,
+}
+
+/// What the operator has done and kept.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct Operator {
     pub has_recovered: bool,
+    /// The members on which `restore` has run.
+    pub restored: MemberSet,
+    /// Whether `restore` has run on a member for the second time.
+    pub has_restored_again: bool,
+    /// The lowest epoch of a first leader. The product derives it from the clock.
+    pub restored_epoch_min: Epoch,
+    /// The copy of each member's files.
+    pub copies: [Option<Member>; MEMBERS as usize],
+}
+
+/// Returns the number of epochs up to `epoch` that were not skipped.
+pub(crate) fn terms_until(epoch: Epoch) -> u8 {
+    (epoch.to_u32() % SKIP_UNIT) as u8
+}
+
+/// Returns `epoch` as a log entry stores it. This keeps the order of epochs, and changes none before the first skip.
+pub(crate) fn shorten(epoch: Epoch) -> u8 {
+    let skipped = epoch.to_u32() / SKIP_UNIT * SHORT_SKIP_UNIT;
+    u8::try_from(skipped).expect("a search skips epochs only once") + terms_until(epoch)
 }
 
 impl Member {
-    /// Returns a member that starts for the first time, with the list of its configuration file.
-    pub(crate) fn new(configured: List) -> Member {
+    /// Returns a member with `epochs` and an empty log, and with the list of its configuration file.
+    pub(crate) fn new(configured: List, epochs: Epochs) -> Member {
         Member {
             role: Role::Looking,
             lists: Lists::only(configured),
-            accepted_epoch: 0,
-            current_epoch: 0,
+            accepted_epoch: epochs.accepted,
+            current_epoch: epochs.current,
+            origin: epochs.origin,
+            standing: Standing::of(epochs),
             log: Log::default(),
             stored_list: configured,
-            data: Data::Intact,
-            origin: Origin::Original,
         }
     }
 
     /// Returns the current epoch and the last zxid, which an election and ACKEPOCH compare in that order.
-    pub(crate) fn vote(&self) -> (u8, Position) {
+    pub(crate) fn vote(&self) -> (Epoch, Position) {
         (self.current_epoch, self.log.last())
-    }
-
-    /// Returns whether this member may accept `leader`, as far as their ensemble ids are concerned.
-    pub(crate) fn shares_ensemble_with(&self, leader: &Member) -> bool {
-        self.data == Data::Wiped || self.origin == leader.origin
     }
 
     /// Returns whether this member is a leader, elected or active.
@@ -142,27 +157,31 @@ impl Member {
     /// Handles SNAP and NEWLEADER, which take effect together.
     pub(crate) fn adopt_snapshot(&mut self, leader: &Member) {
         self.log = leader.base();
-        self.data = Data::Intact;
+        self.save_with_new_state(leader.epochs());
         self.lists.apply(Change::Propose(None));
-        self.adopt_epoch(leader);
+        self.adopt_list(leader);
         self.stored_list = self.lists.committed;
     }
 
     /// Handles NEWLEADER.
     pub(crate) fn adopt_epoch(&mut self, leader: &Member) {
+        self.save(leader.epochs());
+        self.adopt_list(leader);
+    }
+
+    /// Handles the list in NEWLEADER.
+    fn adopt_list(&mut self, leader: &Member) {
         let list = match leader.lists.proposed {
             Some(proposed) if leader.role == Role::Elected => proposed,
             _ => leader.lists.committed,
         };
         self.lists.apply(Change::OnNewLeader(list));
-        self.current_epoch = leader.current_epoch;
-        self.origin = leader.origin;
     }
 
     /// Handles UPTODATE or COMMITANDACTIVATE from an active leader.
     pub(crate) fn activate_list(&mut self, leader: &Member) {
         let epoch_start = Position {
-            epoch: leader.current_epoch,
+            epoch: shorten(leader.current_epoch),
             counter: 0,
         };
         let committed = leader.base().last().max(epoch_start);
@@ -187,12 +206,19 @@ impl Ensemble {
         &mut self.members[usize::from(id)]
     }
 
-    /// Returns what the ensemble of `member` has committed.
-    pub(crate) fn history_of(&self, member: &Member) -> &Log {
-        match member.origin {
-            Origin::Original => &self.histories.original,
-            Origin::Seed | Origin::Recovered => &self.histories.recovered,
-        }
+    /// Returns what the ensemble of `leader` has committed.
+    pub(crate) fn history_of(&self, leader: &Member) -> Log {
+        self.histories[history_index(leader)].unwrap_or_default()
+    }
+
+    /// Returns what the original ensemble has committed.
+    pub(crate) fn original_history(&self) -> Log {
+        self.histories[0].unwrap_or_default()
+    }
+
+    /// Returns the histories of the restored or recovered ensembles that have had an active leader.
+    pub(crate) fn later_histories(&self) -> impl Iterator<Item = &Log> {
+        self.histories[1..].iter().flatten()
     }
 
     /// Returns `leader` and those of its followers that have at least `len` entries.
@@ -203,7 +229,8 @@ impl Ensemble {
 
     /// Ends the term of a member, and those of its learners. Returns that member.
     pub(crate) fn end_term(&mut self, id: u8) -> &mut Member {
-        for learner in self.members.iter_mut().filter(|member| member.leader() == Some(id)) {
+        let is_learner = |member: &Member| member.leader() == Some(id) || member.role == Role::Promised { leader: id };
+        for learner in self.members.iter_mut().filter(|member| is_learner(member)) {
             learner.role = Role::Looking;
         }
         let member = self.member_mut(id);
@@ -217,11 +244,14 @@ impl Ensemble {
         member.role = Role::Active { committed: len };
         let leader = *member;
         member.activate_list(&leader);
-        if leader.base().starts_with(self.history_of(&leader)) {
-            match leader.origin {
-                Origin::Original => self.histories.original = leader.base(),
-                Origin::Seed | Origin::Recovered => self.histories.recovered = leader.base(),
-            }
+        if leader.base().starts_with(&self.history_of(&leader)) {
+            self.histories[history_index(&leader)] = Some(leader.base());
         }
     }
+}
+
+/// Returns the index of the history of `leader`. The model numbers new ids in the bits that the product makes random.
+fn history_index(leader: &Member) -> usize {
+    let id = leader.origin.id().expect("a leader has an id");
+    id.seed().map_or(0, |seed| (id.to_u64() - seed.to_u64()) as usize)
 }
