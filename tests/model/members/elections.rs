@@ -133,8 +133,8 @@ impl Members {
 
     /// Returns whether the election of the member `id` can end with a leader that is already elected.
     ///
-    /// A member that does not count needs to see a quorum of others with that leader, as in `Election::count_established`.
-    /// The model requires that only where a copy or a restore may have removed a later promise, and is laxer elsewhere.
+    /// A member that does not count needs to see a quorum of others with that leader (`Election::count_established`).
+    /// The model requires that only where a copy or a restore may have removed a later promise.
     fn accepts_leader(&self, state: &Ensemble, id: u8, leader_id: u8) -> bool {
         let member = state.member(id);
         let leader = state.member(leader_id);

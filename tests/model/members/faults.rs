@@ -125,8 +125,8 @@ impl Members {
         self.may_have_put_back(state).then_some(())
     }
 
-    /// Returns whether the search includes `state`, in which an older copy has just replaced a member's files. Copies that
-    /// have all lost a committed write look like members that were moved to new disks.
+    /// Returns whether the search includes `state`, in which an older copy has just replaced a member's files. Copies
+    /// that have all lost a committed write look like members that were moved to new disks.
     fn may_have_put_back(&self, state: &Ensemble) -> bool {
         if self.copied.count_ones() == 1 || self.exceeds(Limit::OneMemberKeepsEachWrite) {
             return true;

@@ -34,8 +34,8 @@ impl Member {
         }
     }
 
-    /// Starts the member with `evidence`. Returns `None` if it refuses to start. That needs no state of its own, because
-    /// any member may be left out of every step.
+    /// Starts the member with `evidence`. Returns `None` if it refuses to start. That needs no state of its own,
+    /// because any member may be left out of every step.
     pub(super) fn start(&mut self, evidence: Evidence) -> Option<()> {
         self.standing = assess(evidence).ok()?;
         Some(())
