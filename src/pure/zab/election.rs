@@ -56,6 +56,7 @@ mod kinship;
 
 use answering::ReplyLimit;
 use kinship::Kinship;
+pub(crate) use kinship::is_from_unused_member;
 
 /// The value that [`Election::on_reachable`] takes for a member that cannot be reached.
 const UNREACHABLE: bool = false;
@@ -140,7 +141,7 @@ pub(crate) struct Outcome {
     pub is_ringkeeper: bool,
     /// Whether it is known to run ZooKeeper. Neither is known if its own vote has not arrived.
     pub is_zookeeper: bool,
-    /// Whether every voter that has data has voted for it.
+    /// Whether every voter has voted for it.
     pub is_unopposed: bool,
 }
 

@@ -61,7 +61,7 @@ pub struct Occasion {
     pub may_found: bool,
     /// Whether the election has shown that the leader has no transaction, although it has an ensemble id.
     pub is_leader_unused: bool,
-    /// Whether every voter that has data has voted for the leader, which therefore lacks nothing that any of them has.
+    /// Whether every voter has voted for the leader, which therefore lacks nothing that any of them has.
     pub is_unopposed: bool,
 }
 

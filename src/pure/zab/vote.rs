@@ -123,13 +123,6 @@ pub struct Notification {
     pub holds: HeldData,
 }
 
-impl Notification {
-    /// Returns whether the sender has an ensemble id, but is looking, and knows of no transaction that is committed.
-    pub(crate) fn is_from_unused_member(&self) -> bool {
-        matches!(self.holds, HeldData::DataOf(_)) && self.state == PeerState::Looking && self.vote.zxid == 0
-    }
-}
-
 /// The notification format that this server sends.
 pub const NOTIFICATION_VERSION: i32 = 2;
 /// The notification format of old servers, which has no epoch.

@@ -247,13 +247,12 @@ impl Election {
         !self.awaits_voters && (!self.kinship.is_copy() || self.is_unopposed())
     }
 
-    /// Returns whether every voter supports our proposal, or has no data.
+    /// Returns whether every voter supports our proposal. One that abstains may have lost what a copy lacks.
     fn is_unopposed(&self) -> bool {
         let Some(running) = &self.running else { return false };
         let mine = self.own_vote();
         let is_in_favour = |sid: &Sid| running.received.get(sid).is_some_and(|vote| supports(vote, &mine));
-        let mut voters = self.electorate.voters().iter();
-        voters.all(|sid| is_in_favour(sid) || self.kinship.has_no_data(*sid))
+        self.electorate.voters().iter().all(is_in_favour)
     }
 
     /// Returns whether the proposed leader is reachable, and every reachable voter runs Ringkeeper and supports our

@@ -8,12 +8,13 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use ids::{Epoch, Sid};
 
+use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
 use crate::origin::{DataOrigin, EnsembleId, HeldData};
 use crate::outbox::Epochs;
 use crate::restored::predates_restore;
 use crate::standing::{Lineage, Occasion, Relation, Standing, relate};
-use crate::vote::{Notification, Vote};
+use crate::vote::{Notification, PeerState, Vote};
 
 /// This server's data, and what the last notification of each voter has shown about that voter's.
 #[derive(Debug)]
@@ -25,8 +26,6 @@ pub(super) struct Kinship {
     holds: HeldData,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign_voters: BTreeSet<Sid>,
-    /// Voters whose last notification was an abstention without data.
-    empty_voters: BTreeSet<Sid>,
     /// The voters for which this server may vote although it has no data, each with its recovery seed. They have the
     /// history of a *survivor*, on which `ringkeeper recover` was run.
     survivors: BTreeMap<Sid, EnsembleId>,
@@ -40,7 +39,6 @@ impl Kinship {
             epochs: Epochs::default(),
             holds: HeldData::default(),
             foreign_voters: BTreeSet::new(),
-            empty_voters: BTreeSet::new(),
             survivors: BTreeMap::new(),
         }
     }
@@ -59,11 +57,6 @@ impl Kinship {
         } else {
             self.foreign_voters.insert(voter);
         }
-        if notification.vote.is_abstention() && notification.holds == HeldData::Nothing {
-            self.empty_voters.insert(voter);
-        } else {
-            self.empty_voters.remove(&voter);
-        }
         match self.electable_seed(voter, notification) {
             Some(seed) => self.survivors.insert(voter, seed),
             None => self.survivors.remove(&voter),
@@ -73,7 +66,6 @@ impl Kinship {
     /// Forgets the servers that are no longer voters.
     pub(super) fn retain_voters(&mut self, electorate: &Electorate) {
         self.foreign_voters.retain(|sid| electorate.is_voter(*sid));
-        self.empty_voters.retain(|sid| electorate.is_voter(*sid));
         self.survivors.retain(|sid, _| electorate.is_voter(*sid));
     }
 
@@ -100,11 +92,6 @@ impl Kinship {
     /// Returns whether `voter` has another ensemble's data.
     pub(super) fn is_foreign(&self, voter: Sid) -> bool {
         self.foreign_voters.contains(&voter)
-    }
-
-    /// Returns whether `voter` has abstained without data.
-    pub(super) fn has_no_data(&self, voter: Sid) -> bool {
-        self.empty_voters.contains(&voter)
     }
 
     /// Returns whether the sender runs Ringkeeper and is known to have the data of this ensemble. A server of another
@@ -150,4 +137,16 @@ impl Kinship {
             _ => None,
         }
     }
+}
+
+/// Returns whether a notification to `me` shows that its sender has an ensemble id, but no committed transaction.
+///
+/// Only the vote of a running election shows that, and only voters get it. Other servers get the vote of the previous
+/// election, after which the sender may have had writes.
+pub(crate) fn is_from_unused_member(notification: &Notification, me: Sid) -> bool {
+    let lists_us = |text: &str| EnsembleConfig::parse(text).is_ok_and(|list| list.verifier().is_voter(me));
+    matches!(notification.holds, HeldData::DataOf(_))
+        && notification.state == PeerState::Looking
+        && notification.vote.zxid == 0
+        && notification.config.as_deref().is_some_and(lists_us)
 }

@@ -20,7 +20,7 @@ use probe::Probe;
 
 use super::local_state::LocalState;
 use super::member::Member;
-use crate::election::Election;
+use crate::election::{Election, is_from_unused_member};
 use crate::message::Hello;
 use crate::origin::{DataOrigin, HeldData};
 use crate::outbox::{Action, Outbox, ZabEvent};
@@ -94,7 +94,7 @@ impl Founding {
         let answer = match notification.holds {
             _ if !notification.is_ringkeeper => Answer::Unreported,
             HeldData::Nothing => Answer::Empty,
-            _ if notification.is_from_unused_member() => Answer::Unused,
+            _ if is_from_unused_member(notification, member.id()) => Answer::Unused,
             HeldData::DataOf(_) if vote.zxid == 0 && is_our_vote => Answer::Unused,
             HeldData::Data | HeldData::DataOf(_) => Answer::MayHaveData,
         };

@@ -13,7 +13,7 @@ use super::Peer;
 use super::joining::JoinCheck;
 use super::mode::PeerMode;
 use crate::config::EnsembleConfig;
-use crate::election::ElectionAction;
+use crate::election::{ElectionAction, is_from_unused_member};
 use crate::leader::{Priority, ProgressSource, StepAside};
 use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
@@ -473,7 +473,7 @@ impl Peer {
             let reason = "another member has been recovered without this one";
             self.demote(Standing::Replaced(from), reason, now, out);
         }
-        let are_both_unused = self.local.is_unused() && notification.is_from_unused_member();
+        let are_both_unused = self.local.is_unused() && is_from_unused_member(notification, self.me());
         if relation == Relation::Foreign && are_both_unused && self.is_looking() && self.member.is_other_voter(from) {
             self.local.leave_ensemble();
             self.refresh_vote();

@@ -65,17 +65,17 @@ fn a_copy_does_not_count_because_a_voter_was_present_earlier() {
     assert_none_serves(&mut world);
 }
 
+/// The third member may have had the writes that an older copy has lost.
 #[test]
-fn copies_elect_a_leader_beside_an_empty_voter_but_not_beside_a_damaged_one() {
+fn a_copy_does_not_count_beside_a_damaged_or_a_wiped_voter() {
     let mut world = stopped();
-    add(&mut world, 1, 2, Standing::Copied);
-    add(&mut world, 2, 1, Standing::Copied);
+    add(&mut world, 1, 1, Standing::Copied);
+    add(&mut world, 2, 1, Standing::Intact);
     add(&mut world, 3, 0, Standing::Damaged(crate::standing::Damage::ShortLog));
     assert_none_serves(&mut world);
 
     world.add_empty(3, config(3));
-    world.run(3000);
-    assert_eq!(world.leader(), 1);
+    assert_none_serves(&mut world);
 }
 
 /// Lets member 1 serve alone after a recovery from `earlier`, and starts two members of [`ENSEMBLE`] that list it.
@@ -156,4 +156,24 @@ fn an_empty_member_does_not_vote_for_an_unused_one_while_a_voter_may_have_data()
     add(&mut world, 3, 5, Standing::Intact);
     world.run(30_000);
     world.assert_all_have(zxid(1, 5));
+}
+
+/// Regression: a looking member answers servers that it does not list with the vote of its last election. That vote had
+/// no transaction, so they took the member for an unused one, and served an empty tree.
+#[test]
+fn empty_servers_do_not_trust_the_vote_of_a_member_that_does_not_list_them() {
+    let mut world = World::new(3);
+    world.run(1000);
+    world.propose(1);
+    world.settle();
+    world.kill(2);
+    world.kill(3);
+    world.run(2000);
+
+    let lines = [1, 4, 5].map(|sid| format!("server.{sid}=h{sid}:2888:3888:participant"));
+    let list = Arc::new(EnsembleConfig::parse(&lines.join("\n")).unwrap());
+    for sid in [4, 5] {
+        world.add_empty(sid, Arc::clone(&list));
+    }
+    assert_none_serves(&mut world);
 }
