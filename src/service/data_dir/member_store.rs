@@ -301,6 +301,13 @@ impl<D: Disk> MemberStore<D> {
         self.log_end.keep(identity);
     }
 
+    /// Renews the stamp of a server that stops, so that a copy from this run is noticed if it overwrites the files.
+    pub async fn renew_stamp(&self) {
+        if !self.is_copy.get() {
+            stamp::write(&self.disk, &self.paths()).await;
+        }
+    }
+
     /// Records the durable end of the log, if that has changed and the disk has space.
     ///
     /// # Errors

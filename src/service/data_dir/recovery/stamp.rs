@@ -39,7 +39,7 @@ pub(crate) fn warn_if_copied(disk: &impl Disk, paths: &DataPaths, last: Zxid) {
     }
 }
 
-/// Stamps the directory, so that it is no longer a copy.
+/// Gives the directory a new stamp, so that it is no longer a copy, and its earlier copies cannot pass for it.
 pub(crate) async fn write(disk: &impl Disk, paths: &DataPaths) {
     let path = paths.stamp();
 
@@ -50,16 +50,14 @@ pub(crate) async fn write(disk: &impl Disk, paths: &DataPaths) {
 }
 
 async fn try_to_write(disk: &impl Disk, path: &Path) -> io::Result<()> {
-    if disk.metadata_async(path).await.is_err() {
-        disk.write_text(path, "").await?;
+    // A copy that overwrites the files keeps their creation times, so an older stamp must not have the current one.
+    if disk.metadata_async(path).await.is_ok() {
+        disk.remove(path).await?;
     }
+    disk.write_text(path, "").await?;
     let Some(created) = creation_time(disk.metadata_async(path).await?) else {
         return Ok(());
     };
-    let recorded = disk.read_text_async(path).await.ok().and_then(|text| parse(&text));
-    if recorded == Some(created) {
-        return Ok(());
-    }
     disk.write_text(path, &format!("{created}\n")).await?;
 
     // A file system that makes up creation times may report that of the last change.
@@ -86,6 +84,20 @@ mod tests {
     use storage::mem::block_on;
 
     use super::*;
+
+    /// Regression: `cp` keeps the creation time of a file that it overwrites, and the old stamp had that time.
+    #[test]
+    fn an_earlier_stamp_that_overwrites_the_current_one_shows_a_copy() {
+        let disk = MemDisk::without_history();
+        let paths = DataPaths::in_one("/data".into());
+        block_on(disk.create_dir(&paths.base)).unwrap();
+        block_on(write(&disk, &paths));
+        let earlier = disk.bytes(&paths.stamp()).unwrap();
+
+        block_on(write(&disk, &paths));
+        disk.corrupt(&paths.stamp(), |bytes| *bytes = earlier);
+        assert!(is_copied(&disk, &paths));
+    }
 
     /// Regression: an inode number, which some file systems change at each mount, made a plain restart look like a copy.
     #[test]

@@ -122,9 +122,12 @@ impl<H: Host> ExecutorState<H> {
         if let Some(Err(error)) = timeout(drain_timeout, role.log.mark()).await {
             return Err(RunError::Fatal(error.to_string()));
         }
-        timeout(drain_timeout, role.store.record_durable_end())
-            .await
-            .unwrap_or(Ok(()))
+        let record = async {
+            role.store.record_durable_end().await?;
+            role.store.renew_stamp().await;
+            Ok(())
+        };
+        timeout(drain_timeout, record).await.unwrap_or(Ok(()))
     }
 
     /// Waits until the replica has sent `End` and all connections are closed.

@@ -53,6 +53,15 @@ fn wait_for_standing(ensemble: &Ensemble, index: usize, standing: &str, idle: &[
 /// Regression: the copy voted, and the ensemble served none of the later writes.
 #[test]
 fn an_older_copy_elects_no_leader_with_a_member_that_lags() {
+    lag_beside_older_copy(put_back);
+}
+
+#[test]
+fn an_older_copy_that_overwrites_the_files_is_recognised_too() {
+    lag_beside_older_copy(|ensemble, index, older| copy(&older.join("."), &state_dir(ensemble, index)));
+}
+
+fn lag_beside_older_copy(put_back: fn(&Ensemble, usize, &Path)) {
     let mut ensemble = start(3, settings());
     let [lagging, copied, intact] = [0, 1, 2];
     stop_member(&mut ensemble, copied);
