@@ -51,7 +51,7 @@ use crate::host::{Host, OsHost};
 use crate::member_store::MemberStore;
 use advice::DirAdvice;
 use data_paths::DataPaths;
-use dir_check::{DirCheck, ShortLog};
+use dir_check::DirCheck;
 use findings::Findings;
 pub use foreign::{guard_export, refuse_foreign_data, refuse_stale_data};
 use generation::{RecoveryStats, StoreOptions};
@@ -257,33 +257,19 @@ async fn check_and_record<H: Host>(
     tree: &mut Tree,
 ) -> Result<(), RunError> {
     if advice.config.membership.is_none() {
-        let known = identity_file.identity.clone().unwrap_or_default();
-        prepare_standalone(advice, &known, store, tree).await?;
+        copy::clear_members(tree);
+        let first_unused = identity_file
+            .identity
+            .as_ref()
+            .map_or(Zxid::ZERO, |known| known.skip_to);
+        if tree.last_zxid() < first_unused {
+            skip_to(store, tree, first_unused).await?;
+        }
     } else if let Some(members) = copy::members_to_dial(disk, advice.config, tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
     record_identity(disk, advice, &mut identity_file, tree.last_zxid()).await?;
     store.keep_identity(identity_file);
-    Ok(())
-}
-
-/// Checks that a standalone server's log has not become shorter, and skips the zxids that it must not reuse.
-async fn prepare_standalone(
-    advice: DirAdvice<'_>,
-    known: &Identity,
-    store: &MemberStore<impl Disk>,
-    tree: &mut Tree,
-) -> Result<(), RunError> {
-    copy::clear_members(tree);
-
-    let last = tree.last_zxid();
-    let recorded = known.reached_as_standalone();
-    if last < recorded {
-        return Err(advice.refuse_short_log(ShortLog { last, recorded }));
-    }
-    if last < known.skip_to {
-        skip_to(store, tree, known.skip_to).await?;
-    }
     Ok(())
 }
 

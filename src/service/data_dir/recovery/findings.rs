@@ -40,8 +40,10 @@ impl Findings {
         checked: &DirCheck<D>,
     ) -> Result<Findings, RunError> {
         let paths = &checked.paths;
+        let is_copy = stamp::is_copied(disk, paths);
         let loss = match &checked.mismatch {
-            None if config.membership.is_none() => None,
+            // The copy of a running standalone server may start with a log that is older than its record.
+            None if config.membership.is_none() && is_copy => None,
             None => {
                 let short_log = dir_check::shortened_log(disk, paths, &checked.identity_file).await;
                 short_log.map(Loss::ShortLog)
@@ -57,7 +59,7 @@ impl Findings {
             epochs: epochs::peek(disk, paths).unwrap_or_default(),
             has_run_standalone: known.is_some_and(|known| known.is_of_standalone(paths.generation)),
             is_repaired: known.is_some_and(|known| known.awaits_healing(paths.generation)),
-            is_copy: stamp::is_copied(disk, paths),
+            is_copy,
             damage: loss.as_ref().map(Loss::damage),
         };
         Ok(Findings { evidence, loss })
