@@ -31,6 +31,7 @@ use proto::election::{Initial, decode_notification, split_initial};
 use proto::frame::{self, Split};
 use shared::Shared;
 use zab::election_conns::{DialAddress, DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
+use zab::origin::HeldData;
 use zab::standing::Standing;
 use zab::vote::{Notification, PeerState};
 
@@ -557,7 +558,8 @@ impl ElectionPort {
             if let Some(withheld) = connection.withheld.take() {
                 self.write(member, conn, withheld);
             }
-            self.take_hints(member, neighbours);
+            // A member repeats its last notification first, which may be from before it belonged to any ensemble.
+            self.take_hints(member, neighbours.filter(|_| notification.holds != HeldData::Nothing));
         }
 
         self.manager.on_heard(conn);
