@@ -235,9 +235,11 @@ impl Peer {
                 let voters: Vec<Sid> = founding.awaited_voters(&self.member).collect();
                 (!voters.is_empty()).then_some(Wait::Answers(voters))
             }
-            Standing::Intact | Standing::Founder | Standing::Seed(_) => {
-                self.foreign_data.restored_late().map(Wait::MembersRestoredBefore)
-            }
+            _ if let Some(late) = self.foreign_data.restored_late() => Some(Wait::MembersRestoredBefore(late)),
+            Standing::Founder => Some(Wait::Founders),
+            Standing::Seed(seed) if seed.is_recovered() => Some(Wait::BlankMembers),
+            Standing::Seed(_) => Some(Wait::SameRestore),
+            Standing::Intact => None,
         }
     }
 

@@ -163,7 +163,8 @@ pub(super) fn objection(own_vote: Option<Sid>, lists: &Electorate, others: &[(Si
     if !alive.is_empty() && lists.is_quorum(|sid| Some(sid) == own_vote || alive.contains(&sid)) {
         let ids: Vec<String> = alive.iter().map(|sid| sid.to_u64().to_string()).collect();
         return Some(format!(
-            "a quorum is alive: this member forms one with the running members that have data ({}). Start this member",
+            "a quorum is alive: this member forms one with the running members that have data ({}). Start this \
+             member. If `ringkeeper status` reports one of them as copied, stop that one instead, and run recover again",
             ids.join(", ")
         ));
     }

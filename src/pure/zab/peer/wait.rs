@@ -19,6 +19,12 @@ pub enum Wait {
     ChoiceOfSurvivor(Sid, Sid),
     /// It is pledged, and needs a member with the survivor's data.
     Survivor,
+    /// It is a founder, and needs a quorum that votes too.
+    Founders,
+    /// It was restored, and needs a quorum with the same data.
+    SameRestore,
+    /// It was recovered, and needs a quorum with blank members.
+    BlankMembers,
     /// This member or the one named was restored after the other had joined the restored ensemble.
     MembersRestoredBefore(Sid),
     /// It is a copy, and needs the votes of all voters, or a leader that the others elect.

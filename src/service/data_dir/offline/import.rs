@@ -79,7 +79,8 @@ pub async fn import<I: Into<ImportInput>>(
     let _locks = lock(&paths, config)?;
     if !dir_check::check(&disk, config, &paths).await?.is_new {
         let text = format!(
-            "{} already contains data: nothing was changed. Specify another dataDir, or move that directory away",
+            "{} already contains data: nothing was changed. Specify another dataDir, or move that directory away, \
+             also if its server was empty",
             paths.base.display()
         );
         return Err(RunError::DataDirectory(text.into()));

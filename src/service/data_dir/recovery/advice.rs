@@ -135,8 +135,8 @@ impl DirAdvice<'_> {
     pub(crate) fn on_lost_member_list(self) -> String {
         format!(
             "{} holds the data of an ensemble member, but the configuration is that of a standalone server, which would \
-             serve beside that ensemble. If zoo.cfg has lost its server.N lines, put them back; a single line also needs \
-             standaloneEnabled=false. To make this an independent server, which cannot rejoin with this data: {}",
+             serve beside that ensemble. If zoo.cfg has lost its server.N lines, put all of them back. \
+             To make this an independent server, which cannot rejoin with this data: {}",
             self.config.local.data_dir.display(),
             self.command("detach")
         )

@@ -66,8 +66,8 @@ fn print_outcome(Repair { outcome, abstains }: Repair) {
     }
     if abstains {
         outln!(
-            "next       start this member, which fetches the state once the others have elected a leader. If too few of \
-             them are intact, run `ringkeeper recover` on the member that is furthest ahead"
+            "next       if the other voters are a quorum with intact data, start this member, which fetches their state. \
+             Otherwise run `ringkeeper recover` on the member that is furthest ahead"
         );
     }
 }

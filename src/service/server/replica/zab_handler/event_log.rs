@@ -24,7 +24,7 @@ pub(super) fn refusal(leader: Sid, ours: EnsembleId, theirs: EnsembleId) -> Stri
 /// Returns the error of a member whose ensemble was restored without it.
 pub(super) fn old_data_refusal(leader: Sid) -> String {
     format!(
-        "member {} leads an ensemble that was restored from a backup, from a copy or by `ringkeeper recover`, and the data of \
+        "member {} belongs to an ensemble that was restored from a backup, from a copy or by `ringkeeper recover`, and the data of \
          this member is not from that restore. This member stops, and its data is unchanged. To let it join, move \
          version-2/ringkeeper out of its dataDir and dataLogDir, and start it again",
         leader.to_u64()
