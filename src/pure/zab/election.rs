@@ -47,6 +47,7 @@ use crate::electorate::Electorate;
 use crate::origin::HeldData;
 use crate::outbox::Epochs;
 use crate::standing::Standing;
+pub use crate::vote::Candidacy;
 use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, PeerState, Vote, sid_to_wire};
 
 mod answering;
@@ -96,15 +97,6 @@ impl Default for ElectionSettings {
             config_version_min: 0,
         }
     }
-}
-
-/// The history with which this server enters an election.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Candidacy {
-    /// The last zxid in its log; after a term, the epoch's first zxid. `None` if it has lost its data and abstains.
-    pub last: Option<Zxid>,
-    /// The last epoch whose history it adopted.
-    pub current_epoch: Epoch,
 }
 
 /// An action that the election asks the caller to perform.

@@ -24,9 +24,9 @@
 
 use ids::{Epoch, Zxid};
 
-use crate::election::Candidacy;
 use crate::origin::{DataOrigin, EnsembleId};
 use crate::outbox::Epochs;
+use crate::vote::Candidacy;
 
 /// Epochs that a restore skips. The original ensemble must have held fewer than half as many elections since the
 /// backup.
@@ -45,7 +45,16 @@ pub(crate) const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
 
 /// Epochs that `ringkeeper recover` skips. It exceeds half of [`EPOCH_GAP`], so that data from before the recovery is
 /// recognised without an id, unless the lost members held more than [`RECOVERY_EPOCH_GAP`] further elections.
-const SURVIVOR_EPOCH_GAP: u32 = EPOCH_GAP / 2 + RECOVERY_EPOCH_GAP;
+const SURVIVOR_EPOCH_GAP: u32 = RESTORE_DISTANCE + RECOVERY_EPOCH_GAP;
+
+/// Epochs that differ by more than this are taken to have a restore between them.
+const RESTORE_DISTANCE: u32 = EPOCH_GAP / 2;
+
+const _: () = {
+    assert!(3 * RECOVERY_EPOCH_GAP < RESTORE_DISTANCE);
+    assert!(RESTORE_DISTANCE < SURVIVOR_EPOCH_GAP && SURVIVOR_EPOCH_GAP < EPOCH_GAP);
+    assert!(EPOCH_GAP < CLOCK_EPOCH_MIN.to_u32());
+};
 
 /// The top bits of the id of a restored ensemble.
 const MARK: u64 = 0x5eed;
@@ -191,5 +200,5 @@ fn skip_epochs(epoch: Epoch, gap: u32) -> Epoch {
 
 /// Returns whether `epoch` is so far below `restored` that a restore must lie between them.
 pub(crate) fn predates_restore(epoch: Epoch, restored: Epoch) -> bool {
-    restored.to_u32().saturating_sub(epoch.to_u32()) > EPOCH_GAP / 2
+    restored.to_u32().saturating_sub(epoch.to_u32()) > RESTORE_DISTANCE
 }

@@ -68,6 +68,15 @@ pub(crate) fn sid_to_wire(sid: Sid) -> i64 {
     i64::try_from(sid.to_u64()).expect("sids are not negative on the wire")
 }
 
+/// The history with which this server enters an election.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Candidacy {
+    /// The last zxid in its log; after a term, the epoch's first zxid. `None` if it has lost its data and abstains.
+    pub last: Option<Zxid>,
+    /// The last epoch whose history it adopted.
+    pub current_epoch: Epoch,
+}
+
 /// What a server is doing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum PeerState {

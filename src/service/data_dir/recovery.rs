@@ -29,6 +29,7 @@ pub mod load_error;
 pub mod read_ahead;
 pub mod repair;
 pub(crate) mod replay;
+mod role;
 pub(crate) mod short_copy;
 pub(crate) mod stamp;
 pub(crate) mod zookeeper_files;

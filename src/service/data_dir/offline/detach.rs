@@ -130,7 +130,7 @@ async fn load(disk: &OsDisk, advice: DirAdvice<'_>, identity_file: &IdentityFile
     {
         return Ok(tree);
     }
-    Err(error.with_advice(advice))
+    Err(advice.refuse_load(error))
 }
 
 /// Checks that the directories hold a complete copy. It may be older than its original.

@@ -94,7 +94,7 @@ impl<H: Host> Survivor<H> {
         let strategy = strategy(config.local.storage.strategy);
         let (store, tree, _) = open_unchanged::<H>(disk, advice, identity_file, WriteMode::dense(strategy))
             .await
-            .map_err(|error| error.with_advice(advice))?;
+            .map_err(|error| advice.refuse_load(error))?;
 
         if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
             return Err(no_data(config));

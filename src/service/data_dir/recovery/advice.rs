@@ -14,7 +14,9 @@ use zab::standing::{Damage, Evidence, Role, assess};
 use super::copy::OtherMembers;
 use super::data_paths::{DataPaths, is_same_dir};
 use super::dir_check::{DirMismatch, ShortLog};
-use super::{epochs, findings};
+use super::epochs;
+use super::load_error::LoadError;
+use super::role::role;
 
 /// Builds the messages for one server's directories.
 #[derive(Clone, Copy)]
@@ -92,13 +94,23 @@ impl DirAdvice<'_> {
         RunError::DataDirectory(self.on_short_log(short_log).into())
     }
 
+    /// Returns the error with which a state that cannot be loaded stops a server or a command.
+    pub(crate) fn refuse_load(self, error: LoadError) -> RunError {
+        match error {
+            LoadError::Log(_) if error.damage().is_some() => {
+                RunError::Recovery(format!("{error}. {}", self.on_damage()).into())
+            }
+            _ => error.into(),
+        }
+    }
+
     /// Returns the advice for an unreadable log. A member is advised to resync first, because a repair loses writes
     /// that it has acknowledged.
     pub(crate) fn on_damage(self) -> String {
         let repair = self.repair_command();
         let disk = OsDisk::new();
         let evidence = Evidence {
-            role: findings::role(&disk, self.config, self.paths),
+            role: role(&disk, self.config, self.paths),
             epochs: epochs::peek(&disk, self.paths).unwrap_or_default(),
             damage: Some(Damage::Unreadable),
             ..Evidence::default()
@@ -332,7 +344,7 @@ impl DirAdvice<'_> {
 
     /// Returns the advice to take the state from the other members, or `None` if no other can have it.
     pub(crate) fn fetch_from_others(self) -> Option<String> {
-        let step = match findings::role(&OsDisk::new(), self.config, self.paths) {
+        let step = match role(&OsDisk::new(), self.config, self.paths) {
             Role::Standalone | Role::Sufficient => return None,
             Role::Dispensable => "let this one fetch its state from them by starting it without data",
             // An empty member does not vote, so the others would elect no leader.

@@ -4,15 +4,14 @@
 use config::Config;
 use process::error::RunError;
 use storage::Disk;
-use zab::standing::{Damage, Evidence, Refusal, Role};
+use zab::standing::{Damage, Evidence, Refusal};
 
 use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch, ShortLog};
 use super::load_error::LoadError;
+use super::role::role;
 use super::{epochs, stamp};
-use crate::member_list;
-use crate::member_store::peek_members;
 
 /// What a server's files show.
 pub(crate) struct Findings {
@@ -86,7 +85,7 @@ impl Findings {
             (Refusal::CannotHeal(_), None) => advice.on_repaired(),
             (Refusal::CannotHeal(_), Some(Loss::LogGone)) => advice.on_mismatch(&DirMismatch::LogGone),
             (Refusal::CannotHeal(_), Some(Loss::ShortLog(short_log))) => advice.on_short_log(short_log),
-            (Refusal::CannotHeal(_), Some(Loss::Unreadable(error))) => return error.with_advice(advice),
+            (Refusal::CannotHeal(_), Some(Loss::Unreadable(error))) => return advice.refuse_load(error),
         };
         RunError::DataDirectory(text.into())
     }
@@ -113,13 +112,4 @@ impl Loss {
             Loss::LogGone | Loss::Unreadable(_) => Damage::Unreadable,
         }
     }
-}
-
-/// Returns the server's place in the quorums of the member list with which it would start.
-pub(crate) fn role(disk: &impl Disk, config: &Config, paths: &DataPaths) -> Role {
-    let Some(membership) = &config.membership else {
-        return Role::Standalone;
-    };
-    let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
-    Role::of(membership.my_id, members.verifier())
 }

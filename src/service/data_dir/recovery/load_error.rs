@@ -4,7 +4,6 @@ use process::error::RunError;
 use rustix::io::Errno;
 use storage::{OpenError, SnapshotError};
 
-use super::advice::DirAdvice;
 use super::continuity::MixedFiles;
 
 /// Why no tree could be built from a generation's files.
@@ -39,16 +38,6 @@ impl LoadError {
     /// Returns whether the log ends before the newest snapshot.
     pub(crate) fn ends_before_snapshot(&self) -> bool {
         matches!(self, LoadError::Log(error) if error.ends_before_snapshot())
-    }
-
-    /// Returns the error with which a server or a command stops. If the log can be repaired, it says how.
-    pub(crate) fn with_advice(self, advice: DirAdvice<'_>) -> RunError {
-        match &self {
-            LoadError::Log(error) if damaged_log(error).is_some() => {
-                RunError::Recovery(format!("{error}. {}", advice.on_damage()).into())
-            }
-            _ => self.into(),
-        }
     }
 }
 
