@@ -310,6 +310,9 @@ fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member()
     server.kill();
 
     server.change_settings(as_standalone);
+    let output = expect_refusal(&mut server);
+    assert!(output.contains("holds the data of an ensemble member"), "{output}");
+    ringkeeper(&["detach"], Some(&server.config_path())).expect_success("detach");
     server.restart();
     assert!(has_znode(&server, "/alone"));
     assert!(has_znode(&server, "/member"));

@@ -312,7 +312,7 @@ fn a_log_that_ends_before_its_recorded_end_is_accepted_in_a_copy_only() {
     // The original has lost the end of its log, which is an error.
     fs::remove_dir_all(&original.log_dir).expect("the test owns the directory");
     fs::rename(&old_log, &original.log_dir).expect("the test owns the directory");
-    assert_contains(&original.start_and_fail(), "ends before the newest snapshot");
+    assert_contains(&original.start_and_fail(), "but this server had already reached");
 
     const WARNING: &str = "but the original had reached";
     let output = ringkeeper(&["detach", MAX_BUFFER], Some(&detached.server.config_path())).expect_success("detach");
