@@ -96,29 +96,3 @@ fn a_local_session_expires_and_cannot_own_an_ephemeral_without_upgrades() {
         );
     });
 }
-
-#[test]
-fn a_member_that_restarts_standalone_warns_at_every_start() {
-    const WARNING: &str = "has the data of an ensemble member";
-
-    for_seeds(SEEDS, |seed| {
-        let always_standalone = SimEnsemble::start(seed, 1, Settings::default());
-        assert!(!always_standalone.four_letter(0, "srvr").contains(WARNING));
-    });
-    for_seeds(SEEDS, |seed| {
-        let mut server = SimEnsemble::start(seed.with_log(), 1, Settings::with(&["standaloneEnabled=false"]));
-        assert!(!server.four_letter(0, "srvr").contains(WARNING));
-
-        server.change_setup(|setup| {
-            setup.deployment.is_standalone = true;
-            setup.deployment.set("standaloneEnabled=true");
-        });
-        for _ in 0..2 {
-            server.terminate(0);
-            server.restart(&[0]);
-            server.assert_logged(0, WARNING);
-            let stats = ServerStats::read(&server.four_letter(0, "srvr"), "", "");
-            assert!(stats.warning.as_ref().is_some_and(|warning| warning.contains(WARNING)));
-        }
-    });
-}

@@ -22,7 +22,7 @@ const DAMAGED: &str = "this member's data is damaged: ";
 /// The log line of a member that has healed.
 const HEALED: &str = "healed: ";
 /// The log line of a member that has no leader to heal from.
-const WAITING: &str = "have not elected a leader from which it could fetch";
+const WAITING: &str = "standing damaged: ";
 
 fn ringkeeper() -> Kind {
     Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into())
@@ -132,7 +132,10 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
         ensemble.wait_for(WAITING, |ensemble| (count_waits(ensemble) > waits_before).then_some(()));
 
         let report = ask(ensemble.address(0), "srvr").unwrap();
-        assert!(report.contains("recover` on the intact or repaired one"), "{report}");
+        assert!(
+            report.contains("recover` on the one that is furthest ahead"),
+            "{report}"
+        );
         let (_, readiness) = http::get(ensemble.admin_address(0), "/ready");
         assert!(readiness.contains("data is damaged"), "{readiness}");
         let (_, metrics) = http::get(ensemble.admin_address(0), "/metrics");

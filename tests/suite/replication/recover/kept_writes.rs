@@ -68,6 +68,8 @@ fn lose_writes(others: &Kind, write: impl FnOnce(&mut Session)) -> Ensemble {
 
     fs::remove_dir_all(&data_dir).expect("the test owns the directory");
     copy_tree(older_copy.path(), &data_dir);
+    // Like a volume snapshot, a copy without its stamp is not recognised.
+    let _ = fs::remove_file(state_dir(&ensemble, REPLACED).join("stamp"));
     ensemble.spawn(REPLACED);
     ensemble.restart(BEHIND);
     ensemble
