@@ -397,7 +397,7 @@ fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
 fn learn_list(member: &mut Member, from: u8, source: &Member) -> Option<()> {
     match (member.role, source.role) {
         (Role::Looking, _) if member.relation_to(source).may_adopt() => {
-            member.lists.apply(Change::Adopt(source.lists.committed))
+            member.lists.apply(Change::Adopt(source.lists.committed));
         }
         (Role::Following { leader }, Role::Active { .. }) if leader == from => member.activate_list(source),
         _ => return None,

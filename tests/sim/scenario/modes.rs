@@ -1,6 +1,5 @@
 //! Read-only mode, standalone mode and local sessions.
 
-use client::survey::ServerStats;
 use support::client::{Handshake, Received};
 use support::wire::code;
 
