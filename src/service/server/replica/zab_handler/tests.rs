@@ -109,7 +109,8 @@ impl Harness {
             is_dynamic: false,
             committed: None,
             superseded_config: 0,
-            standing: Standing::Blank,
+            // The tests pass notifications around the election port, so a blank member would never pass its address check.
+            standing: Standing::Founder,
             leader_priority: 1,
             voters_min: 2,
             config: Arc::new(EnsembleConfig::parse(config).expect("a list")),
