@@ -394,3 +394,9 @@ fn a_snapshot_that_failed_on_a_full_volume_does_not_delay_one_that_frees_space()
 fn a_moving_session_may_wait_anew_after_the_health_connections_have_broken() {
     assert_passes(&ProxyTrial::new(Profile::Clocks, None), [2_027_010_800_393]);
 }
+
+/// A local session with a secret password was upgraded under a leader that had not heard every member.
+#[test]
+fn an_upgraded_session_does_not_show_that_secret_passwords_have_begun() {
+    assert_passes(&ensemble(Profile::Members), [1_220_406]);
+}

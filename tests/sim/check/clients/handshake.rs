@@ -11,7 +11,7 @@ use super::connection::Connection;
 use super::rivals::Rival;
 use super::{Route, SessionRecord};
 use crate::check::event::Change;
-use crate::check::history::Entry;
+use crate::check::history::{Entry, epoch_of};
 use crate::check::roles::Role;
 use crate::check::rules::Rules;
 use crate::check::{Facts, fences};
@@ -214,7 +214,13 @@ impl Attempt {
     fn have_secrets_begun(&self, facts: Facts<'_>) -> bool {
         for entry in facts.history.lineage(self.applied) {
             if let Change::OpenSession { is_secret, .. } = entry.txn.change {
-                return is_secret;
+                // A local session is logged when it is upgraded, with a password that may be from before this leader's
+                // decision. Only the next leader must continue with that kind.
+                let may_be_upgrade = facts.rules.service.has_local_sessions;
+                let is_of_this_term = epoch_of(entry.txn.stamp.zxid) == epoch_of(self.applied);
+                if !(is_secret && may_be_upgrade && is_of_this_term) {
+                    return is_secret;
+                }
             }
         }
         false
