@@ -284,6 +284,7 @@ impl<D: Disk> MemberStore<D> {
             return Ok(None);
         }
         self.generations.adopt().await;
+        self.files.on_adopted();
         Ok(Some(self.paths().snapshots()))
     }
 

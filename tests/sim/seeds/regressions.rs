@@ -400,3 +400,10 @@ fn a_moving_session_may_wait_anew_after_the_health_connections_have_broken() {
 fn an_upgraded_session_does_not_show_that_secret_passwords_have_begun() {
     assert_passes(&ensemble(Profile::Members), [1_220_406]);
 }
+
+/// A member kept its log paused for a lost file of the generation that it had just replaced, and wrote a snapshot ahead
+/// of that log. Only this seed tests that.
+#[test]
+fn a_lost_file_of_a_replaced_generation_does_not_pause_the_log() {
+    assert_passes(&ensemble(Profile::Crashes), [1_220_054]);
+}

@@ -26,6 +26,11 @@ pub enum Replacement {
 }
 
 impl<D: Disk> FileWatch<D> {
+    /// Records that a leader's state has been adopted, which replaces every lost file of the previous generation.
+    pub(in crate::member_store) fn on_adopted(&self) {
+        self.note_replacement(&[]);
+    }
+
     /// Records what has to replace the `lost` files, which cannot be restored. The sync task waits until that exists.
     pub(super) fn note_replacement(&self, lost: &[NeededFile<D>]) {
         let mut first = None;
