@@ -42,7 +42,8 @@ impl Image {
     /// Reads all files below `dir`.
     pub(crate) fn of(dir: PathBuf) -> Image {
         let mut files = BTreeMap::new();
-        for path in files_below(&dir) {
+        // With an earlier stamp, the restored files would be a copy.
+        for path in files_below(&dir).into_iter().filter(|path| kind_of(path) != "stamp") {
             let bytes = fs::read(&path).expect("the member has stopped");
             files.insert(path, bytes);
         }
