@@ -205,6 +205,8 @@ fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
     let proxy = TcpListener::bind(address).expect("the port is free");
     proxy.set_nonblocking(true).expect("it is a socket");
 
+    // An earlier run may have logged the same line, because an empty member closes connections during its address check.
+    let earlier_log_len = ensemble.member(member).log().len();
     let began = Instant::now();
     ensemble.spawn(member);
     for _ in 0..CONNECTIONS {
@@ -218,7 +220,7 @@ fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
 
     let line = format!("{address}: connections are accepted and closed without a reply");
     let lines = ensemble.wait_for(&line, |ensemble| {
-        let count = ensemble.member(member).log().matches(&line).count();
+        let count = ensemble.member(member).log()[earlier_log_len..].matches(&line).count();
         (count > 0).then_some(count)
     });
     let lines_max = 1 + began.elapsed().as_secs() / LOG_INTERVAL_SECONDS;
