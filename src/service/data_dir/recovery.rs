@@ -333,16 +333,8 @@ async fn open<H: Host>(
     let opened = open_unchanged::<H>(disk, advice, identity_file, mode).await;
     let is_short_copy =
         opened.as_ref().is_err_and(LoadError::ends_before_snapshot) && stamp::is_copied(disk, advice.paths);
-    if !is_short_copy {
+    if !is_short_copy || advice.config.membership.is_some() {
         return opened;
-    }
-
-    let was_member = identity_file
-        .identity
-        .as_ref()
-        .is_some_and(|identity| identity.member.is_some());
-    if was_member || advice.config.membership.is_some() {
-        return Err(RunError::Recovery(advice.on_short_member_copy().into()).into());
     }
 
     if repair::snapshot_of_copy(disk, advice, identity_file).await?.is_none() {

@@ -407,3 +407,15 @@ fn an_upgraded_session_does_not_show_that_secret_passwords_have_begun() {
 fn a_lost_file_of_a_replaced_generation_does_not_pause_the_log() {
     assert_passes(&ensemble(Profile::Crashes), [1_220_054]);
 }
+
+/// A power cut interrupted the renewal of the stamp, so a copy of those files had none, and was not recognised.
+#[test]
+fn a_copy_of_a_member_that_crashed_while_it_started_is_recognised() {
+    assert_passes(&ensemble(Profile::Operators), [1_222_074]);
+}
+
+/// A copy whose log ended before its snapshot exited, where any other member heals.
+#[test]
+fn a_copy_with_a_short_log_heals() {
+    assert_passes(&ensemble(Profile::Operators), [1_226_964]);
+}

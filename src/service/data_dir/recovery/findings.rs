@@ -4,7 +4,7 @@
 use config::Config;
 use process::error::RunError;
 use storage::Disk;
-use zab::standing::{Damage, Evidence, Refusal};
+use zab::standing::{Damage, Evidence, Refusal, Role};
 
 use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
@@ -79,12 +79,18 @@ impl Findings {
 
     /// Returns the error that explains `refusal`, with the next step.
     pub(crate) fn refuse(self, refusal: Refusal, advice: DirAdvice<'_>) -> RunError {
+        let is_member_copy = self.evidence.is_copy && self.evidence.role != Role::Standalone;
         let text = match (refusal, self.loss) {
             (Refusal::LostMemberList, _) => advice.on_lost_member_list(),
             (Refusal::RanStandalone, _) => advice.on_standalone_run(),
             (Refusal::CannotHeal(_), None) => advice.on_repaired(),
             (Refusal::CannotHeal(_), Some(Loss::LogGone)) => advice.on_mismatch(&DirMismatch::LogGone),
             (Refusal::CannotHeal(_), Some(Loss::ShortLog(short_log))) => advice.on_short_log(short_log),
+            (Refusal::CannotHeal(_), Some(Loss::Unreadable(error)))
+                if is_member_copy && error.ends_before_snapshot() =>
+            {
+                return RunError::Recovery(advice.on_short_member_copy().into());
+            }
             (Refusal::CannotHeal(_), Some(Loss::Unreadable(error))) => return advice.refuse_load(error),
         };
         RunError::DataDirectory(text.into())

@@ -5,7 +5,6 @@
 //! may give a file another inode number at each mount, so copies are not noticed there.
 
 use std::io;
-use std::path::Path;
 
 use ids::Zxid;
 use storage::Disk;
@@ -41,30 +40,31 @@ pub(crate) fn warn_if_copied(disk: &impl Disk, paths: &DataPaths, last: Zxid) {
 
 /// Gives the directory a new stamp, so that it is no longer a copy, and its earlier copies cannot pass for it.
 pub(crate) async fn write(disk: &impl Disk, paths: &DataPaths) {
-    let path = paths.stamp();
-
     // Ignore a failure, because a server must also start on a full disk.
-    if let Err(error) = try_to_write(disk, &path).await {
-        tracing::debug!(path = %path.display(), "cannot write the stamp: {error}");
+    if let Err(error) = try_to_write(disk, paths).await {
+        tracing::debug!(path = %paths.stamp().display(), "cannot write the stamp: {error}");
     }
 }
 
-async fn try_to_write(disk: &impl Disk, path: &Path) -> io::Result<()> {
+/// Replaces the stamp atomically, because a copy that is taken after a crash must have one too.
+async fn try_to_write(disk: &impl Disk, paths: &DataPaths) -> io::Result<()> {
     // A copy that overwrites the files keeps their creation times, so an older stamp must not have the current one.
-    if disk.metadata_async(path).await.is_ok() {
-        disk.remove(path).await?;
+    let new = paths.stamp().with_extension("tmp");
+    if disk.metadata_async(&new).await.is_ok() {
+        disk.remove(&new).await?;
     }
-    disk.write_text(path, "").await?;
-    let Some(created) = creation_time(disk.metadata_async(path).await?) else {
-        return Ok(());
-    };
-    disk.write_text(path, &format!("{created}\n")).await?;
+    disk.write_text(&new, "").await?;
+    if let Some(created) = creation_time(disk.metadata_async(&new).await?) {
+        disk.write_text(&new, &format!("{created}\n")).await?;
+    }
+    disk.rename(&new, &paths.stamp()).await?;
 
     // A file system that makes up creation times may report that of the last change.
-    if creation_time(disk.metadata_async(path).await?) != Some(created) {
-        disk.write_text(path, "").await?;
+    let recorded = parse(&disk.read_text_async(&paths.stamp()).await?);
+    if recorded != creation_time(disk.metadata_async(&paths.stamp()).await?) {
+        disk.write_text(&paths.stamp(), "").await?;
     }
-    Ok(())
+    disk.sync_dir(&paths.base).await
 }
 
 /// Returns the time in a stamp. One without its line break was not written completely.

@@ -368,7 +368,7 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     let moved = dir.join("moved");
 
     // Save the `identity` file together with the early log. With a later version of that file, the member would notice
-    // that its log has become shorter, and would heal itself.
+    // that its log has become shorter before it reads the snapshot.
     let identity = data.join(BASE).join("identity");
     let early_identity = fs::read(&identity).expect("the test owns the directory");
     copy_files(&log, &early_log);
@@ -396,16 +396,13 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     for index in [0, 2] {
         ensemble.spawn(index);
     }
-    let reason = "may lack writes that the member has acknowledged";
-    expect_exit(&mut ensemble, 0, reason, exit_code::FAILURE);
-    let message = ensemble.member(0).log_tail(1);
-    assert_contains(&message, "without data: mv -T");
-    assert_contains(&message, "ringkeeper detach");
+    ensemble.member(0).wait_for_log("standing damaged: ");
+    assert_eq!(ensemble.mode(2), None);
+    ensemble.kill(0);
 
     let _copy = start_detached_copy(&data);
 
-    // Without its data, the member rejoins, and the write survives.
-    remove_data(ensemble.member(0));
+    // The member heals, and the write survives.
     for index in 0..2 {
         ensemble.spawn(index);
     }
