@@ -13,9 +13,7 @@ use support::wait::until;
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
-use super::{
-    MAX_BUFFER, Tripwire, empty_ensemble, expect_exit, has_znode, reconfigurable, remove_data, settings, three_of_ours,
-};
+use super::{MAX_BUFFER, Tripwire, empty_ensemble, has_znode, reconfigurable, remove_data, settings, three_of_ours};
 use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper};
