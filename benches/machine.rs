@@ -4,6 +4,7 @@
 //! measurement includes a failure.
 
 use ids::{SessionId, Xid, Zxid};
+use proto::record::ANY_VERSION;
 use tree::acl::AclEntry;
 use tree::effects::Effects;
 use tree::prep::{Prep, PrepContext, PrepSettings};
@@ -17,7 +18,6 @@ const TIME: i64 = 1_700_000_000_000;
 /// The hash seeds. They are fixed, so that runs are comparable.
 const TREE_SEED: u64 = 7;
 const WATCHES_SEED: u64 = 9;
-const ANY_VERSION: i32 = -1;
 /// The ACL entry that grants all permissions to all clients.
 const OPEN: AclEntry<'static> = AclEntry {
     perms: 31,

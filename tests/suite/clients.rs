@@ -7,5 +7,4 @@ mod ensemble_clients;
 mod kazoo;
 pub(crate) mod kept_clients;
 mod library;
-pub(crate) mod watch_flag;
 pub(crate) mod zkcli;

@@ -4,12 +4,13 @@
 
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 
 use super::script::Children::{Exactly, NoneOr};
 use super::script::{
-    AT_ONCE, FOLLOWER, LEADER, NO_WATCH, ONE_BY_ONE, Request, Script, Step, WATCH, check, create, delete, exists, get,
-    list, multi, multi_read, set, watch_lists, watch_recursively,
+    AT_ONCE, FOLLOWER, LEADER, ONE_BY_ONE, Request, Script, Step, WATCH, check, create, delete, exists, get, list,
+    multi, multi_read, set, watch_lists, watch_recursively,
 };
 use super::znodes::Znodes;
 use crate::Scale;

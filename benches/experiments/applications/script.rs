@@ -16,7 +16,6 @@ pub(crate) const AT_ONCE: usize = usize::MAX;
 pub(crate) const ONE_BY_ONE: usize = 1;
 /// Whether a read sets a watch.
 pub(crate) const WATCH: bool = true;
-pub(crate) const NO_WATCH: bool = false;
 
 /// A request without its xid.
 #[derive(Clone)]

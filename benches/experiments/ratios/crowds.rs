@@ -13,6 +13,7 @@ use std::{io, thread};
 use client::survey::ServerStats;
 use client::{Client, ClientError, Config, CreateMode};
 use futures_lite::future::{self, block_on};
+use proto::record::SET_WATCH;
 use recipe::barrier::{self, DoubleBarrier};
 use recipe::queue::Queue;
 use recipe::semaphore::Layout;
@@ -40,7 +41,6 @@ const UNRELATED_FLOOR: usize = 2;
 /// The requests of a command that causes an event, and those of each process that the event concerns.
 const EVENT_FLOOR: usize = 20;
 const REACTION_FLOOR: usize = 4;
-const SET_WATCH: bool = true;
 
 /// What each object of the library's crowd is.
 #[derive(Clone, Copy, Debug)]

@@ -5,6 +5,7 @@
 //! an `Option` if null has a meaning, or if a later stage must report a specific error for it.
 
 mod acl;
+mod arguments;
 mod children;
 mod connect;
 mod control;
@@ -21,6 +22,7 @@ mod stat;
 mod watch;
 
 pub use acl::{Acl, GetAclRequest, GetAclResponse, Id, SetAclRequest, SetAclResponse};
+pub use arguments::{ANY_LIST_VERSION, ANY_VERSION, NO_WATCH, SET_WATCH};
 pub use children::{
     GetAllChildrenNumberRequest, GetAllChildrenNumberResponse, GetChildren2Response, GetChildrenRequest,
     GetChildrenResponse, GetEphemeralsRequest, GetEphemeralsResponse,

@@ -3,14 +3,13 @@
 //! That is an extension of Ringkeeper, and other servers return only the stat.
 
 use proto::jute::decode;
-use proto::record::{ExistsRequest, ExistsResponse, KIND_MARKER, KindResponse, Request, Stat};
+use proto::record::{ExistsRequest, ExistsResponse, KIND_MARKER, KindResponse, NO_WATCH, Request, Stat};
 use tree::owner::Owner;
 
 use crate::core::Reply;
 use crate::error::ClientError;
 use crate::handle::Client;
 use crate::pages::decode_start;
-use crate::watch_flag::NO_WATCH;
 
 /// A znode's stat, and what the server has reported of its kind.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -38,7 +38,6 @@ pub mod survey;
 mod threads;
 mod transport;
 mod walk;
-mod watch_flag;
 mod watcher;
 mod watches;
 mod writes;

@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use std::fmt;
 
 use ids::Sid;
-use proto::record::{GetDataResponse, ReconfigRequest, Request};
+use proto::record::{ANY_LIST_VERSION, GetDataResponse, NO_WATCH, ReconfigRequest, Request, SET_WATCH};
 use tree::code::Code;
 use tree::tree::CONFIG;
 #[doc(inline)]
@@ -29,11 +29,8 @@ use crate::core::Failure;
 use crate::error::{ClientError, NO_PATH, describe_from};
 use crate::four_letter::send_command;
 use crate::handle::Client;
-use crate::watch_flag::{NO_WATCH, SET_WATCH};
 use crate::znodes::decoded;
 
-/// The version that matches any configuration.
-const ANY_VERSION: i64 = -1;
 /// A version that no configuration can have, because versions are zxids.
 const NO_VERSION: u64 = 1 << 63;
 /// A version that no znode reaches.
@@ -156,7 +153,7 @@ pub async fn change(
         joining_servers: change.joining.map(Into::into),
         leaving_servers: change.leaving.map(Into::into),
         new_members: change.members.map(Into::into),
-        cur_config_id: version.map_or(ANY_VERSION, u64::cast_signed),
+        cur_config_id: version.map_or(ANY_LIST_VERSION, u64::cast_signed),
     };
     let reply = client
         .request(&Request::Reconfig(request))

@@ -7,12 +7,13 @@
 use std::borrow::Cow;
 
 use proto::jute::{Reader, Record, encode};
-use proto::record::{ChildPage, GetChildren2Response, GetChildrenRequest, GetChildrenResponse, Request, Stat};
+use proto::record::{
+    ChildPage, GetChildren2Response, GetChildrenRequest, GetChildrenResponse, NO_WATCH, Request, Stat,
+};
 use tree::code::Code;
 
 use crate::error::ClientError;
 use crate::handle::Client;
-use crate::watch_flag::NO_WATCH;
 
 /// The size limit of a first page, in bytes. It is small, because hundreds of first pages are requested at once.
 const SHORT_PAGE_BYTES: u32 = 64 << 10;

@@ -6,7 +6,7 @@
 //! because a server deletes only znodes without children. It does delete other znodes, so the window starts with one
 //! batch and grows by one with each that completes: no more batches follow a refused one than have preceded it.
 
-use proto::record::{DeleteRequest, MultiRequest, Request};
+use proto::record::{ANY_VERSION, DeleteRequest, MultiRequest, Request};
 use tree::code::Code;
 
 use crate::error::{ClientError, REQUEST_TOO_LARGE};
@@ -14,7 +14,7 @@ use crate::handle::Client;
 use crate::path::{is_reserved, join, validate};
 use crate::pipeline::{Pipeline, WriteFailure};
 use crate::walk::{Walk, WalkDetail, WalkStep};
-use crate::znodes::{ANY_VERSION, delete};
+use crate::znodes::delete;
 
 /// The default number of znodes in one transaction.
 const BATCH_LEN: usize = 100;

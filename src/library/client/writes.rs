@@ -7,15 +7,15 @@ use std::mem::take;
 use std::time::Duration;
 
 use proto::record::{
-    Acl, CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, MultiOp, Request, SetAclRequest,
-    SetAclResponse, SetDataRequest, Stat,
+    ANY_VERSION, Acl, CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, MultiOp, Request,
+    SetAclRequest, SetAclResponse, SetDataRequest, Stat,
 };
 use tree::code::Code;
 
 use crate::error::ClientError;
 use crate::handle::{Client, millis};
 use crate::path::{as_created, is_invalid_in_op, parent, validate};
-use crate::znodes::{ANY_VERSION, CreateMode, MultiError, OpOutcome, PARENT_RETRIES_MAX, decoded};
+use crate::znodes::{CreateMode, MultiError, OpOutcome, PARENT_RETRIES_MAX, decoded};
 
 /// The create flags for a TTL, without and with a sequence number.
 const TTL_FLAGS: i32 = 5;

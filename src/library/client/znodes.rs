@@ -8,9 +8,9 @@ use std::borrow::Cow;
 
 use proto::jute::{Record, decode};
 use proto::record::{
-    Acl, Create2Response, CreateRequest, DeleteRequest, ExistsRequest, ExistsResponse, GetAclRequest, GetAclResponse,
-    GetChildrenRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, Id, MultiOp, MultiRequest, MultiResponse,
-    MultiResult, Request, SetDataRequest, SetDataResponse, Stat, SyncRequest,
+    ANY_VERSION, Acl, Create2Response, CreateRequest, DeleteRequest, ExistsRequest, ExistsResponse, GetAclRequest,
+    GetAclResponse, GetChildrenRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, Id, MultiOp,
+    MultiRequest, MultiResponse, MultiResult, NO_WATCH, Request, SetDataRequest, SetDataResponse, Stat, SyncRequest,
 };
 use tree::code::Code;
 
@@ -18,10 +18,7 @@ use crate::core::{Failure, Reply, State};
 use crate::error::ClientError;
 use crate::handle::{Attempts, Client};
 use crate::path::{is_invalid_in_op, validate};
-use crate::watch_flag::NO_WATCH;
 
-/// The version that matches any other, on the wire.
-pub(crate) const ANY_VERSION: i32 = -1;
 /// The maximum number of times that missing parents are created again. One attempt may not be enough, because a server
 /// can delete an empty container just before its child is created.
 pub(crate) const PARENT_RETRIES_MAX: usize = 5;

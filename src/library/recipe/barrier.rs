@@ -24,13 +24,13 @@ use client::path::parent;
 use client::{Change, Client, ClientError, CreateMode, Events};
 use futures_lite::future;
 use ids::Millis;
+use proto::record::{NO_WATCH, SET_WATCH};
 use tree::code::Code;
 
 use crate::acl::removal::check_may_delete;
 use crate::acl::{creator_below, creator_of_root};
 use crate::ephemerals::{Cleanup, Ephemerals, random_uuid};
 use crate::paths::{child, validate};
-use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::waiting;
 use crate::search;
 

@@ -10,22 +10,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::internal::MultiError;
 use client::path::parent;
 use client::{Client, ClientError, CreateMode, Znode};
-use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
+use proto::record::{ANY_VERSION, DeleteRequest, MultiOp, NO_WATCH, SetDataRequest, Stat};
 use tree::code::Code;
 
 use crate::acl::removal::check_inherited;
 use crate::acl::{creator_of_root, inherit, protectors_below};
 use crate::cache::{ROUNDS_MAX, Snapshot};
 use crate::paths::{child, or_root, validate, without_outer_slashes};
-use crate::reads::NO_WATCH;
 use crate::view::{Depth, View};
 
 /// The maximum number of attempts of a read or a write while other clients change the same settings.
 pub const ATTEMPTS_MAX: usize = 100;
 /// The codes which mean that another client has changed a znode since it was read.
 const CONFLICTS: [Code; 3] = [Code::NodeExists, Code::NotEmpty, Code::BadVersion];
-/// The version that matches any other, on the wire.
-const ANY_VERSION: i32 = -1;
 
 /// Setting values by key, as in `db.url`.
 pub type Settings = BTreeMap<String, String>;

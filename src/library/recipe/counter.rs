@@ -10,11 +10,11 @@ use std::fmt;
 use client::internal::set;
 use client::path::parent;
 use client::{Client, ClientError, CreateMode};
+use proto::record::NO_WATCH;
 use tree::code::Code;
 
 use crate::acl::creator_of_root;
 use crate::once::{ExactlyOnce, OnceError};
-use crate::reads::NO_WATCH;
 
 /// How the number is encoded in the znode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

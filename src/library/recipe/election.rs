@@ -9,9 +9,9 @@ mod candidate;
 use std::collections::HashSet;
 
 use client::{Client, ClientError, Znode};
+use proto::record::NO_WATCH;
 
 use crate::lock::Contender;
-use crate::reads::NO_WATCH;
 use crate::view::{Depth, View};
 pub use candidate::{Election, Leadership};
 

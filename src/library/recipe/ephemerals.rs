@@ -12,11 +12,11 @@ use client::internal::{Attempts, Failure, MultiError, delete};
 use client::path::parent;
 use client::{Client, ClientError, CreateMode, OpOutcome};
 use futures_lite::future;
+use proto::record::NO_WATCH;
 use tree::code::Code;
 
 use crate::acl::{creator_of_ephemerals, inherit_or_create, transient_parent_mode};
 use crate::paths::{child, or_root, validate};
-use crate::reads::NO_WATCH;
 
 pub(crate) use removal::{Cleanup, Ownership};
 

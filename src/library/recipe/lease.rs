@@ -10,10 +10,10 @@ use client::internal::{Attempts, MultiError, check_ops};
 use client::{ClientError, State};
 use futures_lite::future;
 use ids::Millis;
+use proto::record::SET_WATCH;
 use tree::code::Code;
 
 use crate::ephemerals::Ephemerals;
-use crate::reads::SET_WATCH;
 
 /// Work starts only when the remaining lease is above this percentage of the timeout, so that the first probes arrive
 /// in time.

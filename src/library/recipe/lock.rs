@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use client::{Client, ClientError};
 use ids::Millis;
+use proto::record::{NO_WATCH, SET_WATCH};
 
 use crate::ephemerals::{DIGITS, Ephemerals, sequence_number};
 use crate::guard::LockGuard;
 use crate::paths::{child, validate};
-use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::{recovering, waiting};
 
 /// The interval between deadlock checks, in ms.

@@ -9,12 +9,11 @@
 
 use client::internal::{Attempts, MultiError, delete};
 use client::{Client, ClientError, CreateMode, OpOutcome};
-use proto::record::MultiOp;
+use proto::record::{MultiOp, NO_WATCH};
 
 use crate::acl::{creator_of_root, inherit};
 use crate::ephemerals::random_uuid;
 use crate::paths::{child, or_root, validate};
-use crate::reads::NO_WATCH;
 
 /// Applies transactions exactly once.
 pub struct ExactlyOnce {

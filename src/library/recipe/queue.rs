@@ -15,6 +15,7 @@ use client::internal::{Attempts, MultiError, delete};
 use client::{Client, ClientError, CreateMode};
 use futures_lite::future;
 use ids::Millis;
+use proto::record::{NO_WATCH, SET_WATCH};
 use tree::code::Code;
 
 use crate::acl::creator_below;
@@ -22,7 +23,6 @@ use crate::acl::removal::check_any_may_delete;
 use crate::ephemerals::{Ephemerals, Ownership, sequence_number};
 use crate::once::{ExactlyOnce, OnceError};
 use crate::paths::{child, or_root};
-use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::waiting;
 use crate::sequence::catch_up;
 use index::EntryIndex;

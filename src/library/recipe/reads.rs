@@ -4,10 +4,6 @@ use client::internal::decoded;
 use client::{ClientError, Znode};
 use proto::record::{GetDataRequest, GetDataResponse, Request};
 
-/// The values of a read's `watch` argument: whether it sets a one-time watch.
-pub(crate) const SET_WATCH: bool = true;
-pub(crate) const NO_WATCH: bool = false;
-
 /// Returns a `getData` request for each path.
 pub(crate) fn data_requests(paths: &[String], watch: bool) -> Vec<Request<'_>> {
     let requests = paths.iter().map(|path| GetDataRequest {

@@ -2,9 +2,7 @@
 
 use client::internal::decoded;
 use client::{Client, ClientError};
-use proto::record::{ExistsRequest, ExistsResponse, Request, Stat};
-
-use crate::reads::NO_WATCH;
+use proto::record::{ExistsRequest, ExistsResponse, NO_WATCH, Request, Stat};
 
 /// The number of znodes that are read together, which is what the client sends in one round trip.
 const CHUNK_LEN: usize = 200;

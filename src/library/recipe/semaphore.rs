@@ -13,6 +13,7 @@ use std::time::Duration;
 use client::internal::Attempts;
 use client::{Client, ClientError};
 use ids::Millis;
+use proto::record::{NO_WATCH, SET_WATCH};
 
 use crate::acl::creator_below;
 use crate::contended::{try_create, try_set};
@@ -20,7 +21,6 @@ use crate::ephemerals::Ephemerals;
 use crate::guard::LockGuard;
 use crate::lock::{Lock, Mode};
 use crate::paths::{child, or_root, validate};
-use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::{recovering, waiting};
 
 /// The library whose znode layout the semaphore uses.

@@ -8,11 +8,10 @@ use std::ops::Range;
 
 use client::internal::{Attempts, Pipeline, WriteFailure, delete};
 use client::{Client, ClientError, CreateMode};
-use proto::record::{MultiOp, MultiRequest, Request, Stat};
+use proto::record::{MultiOp, MultiRequest, NO_WATCH, Request, Stat};
 use tree::code::Code;
 
 use crate::ephemerals::{DIGITS, sequence_number};
-use crate::reads::NO_WATCH;
 
 /// The largest distance by which [`advance`] moves a counter. It is limited because each step costs the server a create
 /// and a delete.

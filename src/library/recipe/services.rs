@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use client::internal::Failure;
 use client::{Client, ClientError};
+use proto::record::NO_WATCH;
 use tree::code::Code;
 
 use crate::cache::Snapshot;
 use crate::instance::Instance;
 use crate::paths::{child, validate};
-use crate::reads::NO_WATCH;
 use crate::registration::Registration;
 use crate::view::{Depth, View};
 

@@ -5,11 +5,11 @@
 
 use client::internal::Attempts;
 use client::{Client, ClientError, CreateMode};
+use proto::record::NO_WATCH;
 
 use crate::acl::creator_below;
 use crate::contended::{try_create, try_set};
 use crate::paths::child;
-use crate::reads::NO_WATCH;
 
 /// The maximum number of locks under one parent.
 pub const STRIPES_MAX: i64 = 100_000;

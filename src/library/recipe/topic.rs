@@ -20,6 +20,7 @@ mod subscription;
 use client::{Client, ClientError, CreateMode, OpOutcome, REQUEST_TOO_LARGE, Znode};
 use futures_lite::future;
 use ids::Millis;
+use proto::record::{NO_WATCH, SET_WATCH};
 use tree::code::Code;
 
 use crate::acl::creator_below;
@@ -27,7 +28,6 @@ use crate::ephemerals::sequence_number;
 use crate::lock::{Lock, Mode};
 use crate::once::{ExactlyOnce, OnceError};
 use crate::paths::{child, or_root};
-use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::waiting;
 use crate::sequence::{catch_up, next_number};
 use bookmark::{Bookmark, SeenMessage};

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use client::internal::walk::{Visit, Walk, WalkDetail};
 use client::{Client, ClientError, Znode};
+use proto::record::SET_WATCH;
 
 use crate::paths::{SUBTREE_ROOT, or_root, validate, without_outer_slashes};
-use crate::reads::SET_WATCH;
 
 /// The znodes of a subtree, by their path relative to its root, without a leading slash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

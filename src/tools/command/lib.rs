@@ -34,7 +34,6 @@ mod preflight;
 mod refused_thread;
 mod servers;
 mod signals;
-mod watch_flag;
 mod znodes;
 
 use std::process::ExitCode;

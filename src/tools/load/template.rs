@@ -9,8 +9,8 @@ use std::borrow::Cow;
 use client::internal::framed;
 use proto::frame::HEADER_LEN;
 use proto::record::{
-    Acl, CheckVersionRequest, CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetDataRequest, MultiOp,
-    MultiReadOp, MultiReadRequest, MultiRequest, Request, SetDataRequest, SyncRequest,
+    ANY_VERSION, Acl, CheckVersionRequest, CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest,
+    GetDataRequest, MultiOp, MultiReadOp, MultiReadRequest, MultiRequest, Request, SetDataRequest, SyncRequest,
 };
 
 use crate::tree::{DIGITS, Tree, hex_digit};
@@ -29,8 +29,6 @@ pub(crate) const PERSISTENT: i32 = 0;
 pub const EPHEMERAL: i32 = 1;
 /// The create flag for a sequential znode.
 pub const SEQUENTIAL: i32 = 2;
-/// The version that matches any znode.
-const ANY_VERSION: i32 = -1;
 
 /// A piece of a frame.
 #[derive(Clone, Debug)]

@@ -21,6 +21,7 @@ use client::{ClientError, Events, State};
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{StreamExt, future};
 use output::errln;
+use proto::record::NO_WATCH;
 use serde_json::json;
 use signal_hook::consts::SIGINT;
 
@@ -29,7 +30,6 @@ use crate::operations::dispatch;
 use crate::operations::watches::{event_json, event_text};
 use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
 use crate::staged_acl::StagedAcls;
-use crate::watch_flag::NO_WATCH;
 use crate::words::{TooManyWords, words};
 use editor::{Editor, EditorEvent};
 use history::History;

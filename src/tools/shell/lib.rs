@@ -30,5 +30,4 @@ pub mod show;
 mod staged_acl;
 pub mod table;
 pub mod totals;
-mod watch_flag;
 mod words;

@@ -4,15 +4,13 @@ use std::slice::Iter;
 use std::str::FromStr;
 use std::time::Duration;
 
+use proto::record::ANY_VERSION;
 use time_format::duration::{DurationError, to_millis};
 
 use crate::failure::CliError;
 
 /// An option's name, and whether it takes a value.
 pub(crate) type OptionSpec = (&'static str, bool);
-
-/// The version with which a request applies to any version of a znode.
-pub(crate) const ANY_VERSION: i32 = -1;
 
 /// The most options of one command. Each letter of a word such as `-sss` is one.
 const OPTIONS_MAX: usize = 1_000;

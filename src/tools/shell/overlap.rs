@@ -6,12 +6,10 @@
 //! the same creation of the source node, and their transactions also draw zxids from one sequence. The check creates
 //! and changes no node.
 
-use proto::record::{CheckVersionRequest, MultiOp, Request, SyncRequest};
+use proto::record::{ANY_VERSION, CheckVersionRequest, MultiOp, NO_WATCH, Request, SyncRequest};
 
 use crate::failure::CliError;
-use crate::options::ANY_VERSION;
 use crate::session::ZnodeLocation;
-use crate::watch_flag::NO_WATCH;
 
 /// How a target relates to a source on the same ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,10 @@
 
 use client::path::parent;
 use client::{Client, ClientError, CreateMode};
-use proto::record::MultiOp;
+use proto::record::{MultiOp, NO_WATCH};
 use tree::code::Code;
 
 use crate::failure::CliError;
-use crate::watch_flag::NO_WATCH;
 
 /// The znodes that must be created before a target can be.
 pub(crate) struct MissingParents<'p> {

@@ -11,13 +11,12 @@ use client::{Client, ClientError, State, Znode};
 use futures_lite::future;
 use output::stdout::print_json;
 use output::{errln, outln};
-use proto::record::{Request, Stat};
+use proto::record::{NO_WATCH, Request, Stat};
 use serde_json::{Value, json};
 
 use crate::failure::CliError;
 use crate::progress::{Counting, ReadProgress};
 use crate::show::{base64, one_line};
-use crate::watch_flag::NO_WATCH;
 
 /// How long a command waits for an ensemble that does not respond.
 pub(super) const RESPONSE_TIMEOUT_MS: i64 = 5_000;

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::slice;
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::client::{Received, Reply};
 use support::wire::{Reader, code, multi, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT, WATCH};
+use super::request::{self, PERSISTENT, WATCH};
 use super::{Seed, for_seeds};
 use sim::schedule::{MILLI, Micros};
 

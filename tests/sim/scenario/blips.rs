@@ -1,11 +1,12 @@
 //! A short fault of the leader or of a disk costs the clients only time. `elections.rs` has the faults of followers.
 
+use proto::record::ANY_VERSION;
 use support::client::Received;
 use support::wire::{code, opcode};
 
 use super::elections::{assert_executed_once_in_order, send_requests};
 use super::ensemble::{ActiveFault, Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, PERSISTENT, WatchMode};
+use super::request::{self, PERSISTENT, WatchMode};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::{NodeId, only, set_of};

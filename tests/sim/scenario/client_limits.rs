@@ -1,10 +1,11 @@
 //! Clients reach the limits on watches, sessions, ephemerals and the memory of connections. Other clients continue.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::client::Handshake;
 use support::wire::{code, multi, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT, WATCH};
+use super::request::{self, EPHEMERAL, PERSISTENT, WATCH};
 use super::{Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};

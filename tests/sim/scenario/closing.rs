@@ -1,10 +1,11 @@
 //! Connections that end: their last replies, and their places within `maxClientCnxns`.
 
+use proto::record::NO_WATCH;
 use support::client::Handshake;
 use support::wire::{code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{SEEDS, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};

@@ -1,9 +1,10 @@
 //! A member answers its clients only while it hears its leader or, as the leader, a quorum.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::wire::opcode;
 
 use super::ensemble::{SHORT_TIMEOUT_MS, SYNC_LIMIT, Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH};
+use super::request::{self, EPHEMERAL};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;

@@ -1,10 +1,11 @@
 //! A client that leaks znodes is stopped at `ringkeeper.dataMemoryMb`, and the members warn of it.
 
+use proto::record::ANY_VERSION;
 use support::wire::{code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::for_seeds;
-use super::request::{self, ANY_VERSION, EPHEMERAL, PERSISTENT, SEQUENTIAL};
+use super::request::{self, EPHEMERAL, PERSISTENT, SEQUENTIAL};
 use sim::schedule::SECOND;
 
 const LIMIT_BYTES: i64 = 1 << 20;

@@ -2,13 +2,13 @@
 
 use std::iter;
 
+use proto::record::ANY_VERSION;
 use sim::faults::Fault;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};
 use status::diagnosis::{COMMAND, Cause, Figures, diagnose};
 
 use super::ensemble::{Settings, SimEnsemble};
-use super::request::ANY_VERSION;
 use super::{SEEDS, for_seeds};
 
 /// Longer than the period of the figures.

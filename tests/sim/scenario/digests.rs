@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use proto::record::NO_WATCH;
 use storage::mem::block_on;
 use storage::{Log, LogOptions, LogPresence, MemDisk};
 
 use super::ensemble::{Settings, SimEnsemble};
-use super::request::NO_WATCH;
 use super::{SEEDS, Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::SECOND;

@@ -5,6 +5,7 @@ mod retention;
 
 use std::path::{Path, PathBuf};
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use storage::mem::block_on;
 use storage::{Disk as _, MemDisk};
 use support::client::Handshake;
@@ -12,7 +13,7 @@ use support::proxied::Proxied;
 use support::wire::{code, opcode};
 
 use super::ensemble::{INIT_LIMIT, SYNC_LIMIT, Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;

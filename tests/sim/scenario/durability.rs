@@ -1,9 +1,10 @@
 //! Acknowledged writes survive a restart with the old page cache, followed by a power failure.
 
+use proto::record::NO_WATCH;
 use support::wire::opcode;
 
 use super::ensemble::{Settings, SimEnsemble};
-use super::request::{self, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{SEEDS, for_seeds};
 use sim::faults::{Crash, Fault};
 use sim::schedule::SECOND;

@@ -2,11 +2,12 @@
 
 mod staleness;
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::client::Handshake;
 use support::wire::opcode;
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT, WATCH};
+use super::request::{self, PERSISTENT, WATCH};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::{Crash, Fault};
 use sim::schedule::{MILLI, Micros, SECOND};

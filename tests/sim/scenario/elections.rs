@@ -1,10 +1,11 @@
 //! What a member does with its clients while its leader is replaced.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::client::Received;
 use support::wire::{Reader, code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT, SEQUENTIAL, WatchMode};
+use super::request::{self, EPHEMERAL, PERSISTENT, SEQUENTIAL, WatchMode};
 use super::{SEEDS, for_seeds};
 use sim::faults::{Crash, Fault};
 use sim::model::state::EventKind;

@@ -1,9 +1,9 @@
 //! A member with damaged data fetches the state from the other members, and does not vote until it has that state.
 
+use proto::record::NO_WATCH;
 use storage::disk::BLOCK;
 
 use super::ensemble::{INIT_LIMIT, QUORUM_BOOTSTRAP, Settings, SimEnsemble};
-use super::request::NO_WATCH;
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::faults::damage::Damage;

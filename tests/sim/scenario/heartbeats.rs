@@ -1,10 +1,11 @@
 //! A member keeps its role while one of its executors is stalled, but not for longer than `syncLimit`.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::client::Handshake;
 use support::wire::opcode;
 
 use super::ensemble::{SHORT_TIMEOUT_MS, SYNC_LIMIT, Settings, SimEnsemble};
-use super::request::{ANY_VERSION, EPHEMERAL, NO_WATCH};
+use super::request::EPHEMERAL;
 use super::{SEEDS, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};

@@ -1,12 +1,12 @@
 //! ClickHouse Keeper's extensions while the leader changes, and while their work takes many turns.
 
 use proto::jute::encode;
-use proto::record::{CONTROL_OP, ControlRequest};
+use proto::record::{ANY_VERSION, CONTROL_OP, ControlRequest, NO_WATCH};
 use support::client::Received;
 use support::wire::{Reader, Stat, Writer, code, multi, opcode};
 
 use super::ensemble::{SHORT_TIMEOUT_MS, Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT, WATCH, WatchMode};
+use super::request::{self, EPHEMERAL, PERSISTENT, WATCH, WatchMode};
 use super::{SEEDS, Seed, for_seeds};
 use sim::model::request::{Dialect, FLAGS_PATH};
 use sim::model::wire::{CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, FILTERED_LIST, MULTI_END, REMOVE_RECURSIVE};

@@ -1,7 +1,8 @@
 //! The ACK of the slower follower commits nothing, and wakes as few of the leader's executors as possible.
 
+use proto::record::ANY_VERSION;
+
 use super::ensemble::{Settings, SimEnsemble};
-use super::request::ANY_VERSION;
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;

@@ -2,8 +2,10 @@
 
 mod spooling;
 
+use proto::record::ANY_VERSION;
+
 use super::ensemble::{Settings, SimEnsemble};
-use super::request::{ANY_VERSION, PERSISTENT};
+use super::request::PERSISTENT;
 use super::{Seed, for_seeds};
 use sim::disk::{Calls, FileKind};
 use sim::faults::Fault;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use proto::record::NO_WATCH;
 use zab::config::EnsembleConfig;
 
 use super::Seed;
 use super::ensemble::{Settings, SimEnsemble};
-use super::request::NO_WATCH;
 use sim::ensemble::line;
 use sim::network::NodeId;
 

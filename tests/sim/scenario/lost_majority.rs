@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use storage::Disk as _;
 use storage::mem::block_on;
 
 use super::ensemble::{INIT_LIMIT, QUORUM_BOOTSTRAP, Settings, SimEnsemble};
-use super::request::{ANY_VERSION, NO_WATCH};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::damage::has_adopted_epoch;
 use sim::faults::{Fault, Remedy};

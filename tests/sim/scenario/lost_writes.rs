@@ -3,11 +3,12 @@
 
 use std::path::PathBuf;
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use storage::MemDisk;
 use support::wire::opcode;
 
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Crash;
 use sim::network::NodeId;

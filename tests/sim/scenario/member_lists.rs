@@ -3,11 +3,12 @@
 //! The list in zoo.cfg may be stale. If members took it as the committed list, a minority could elect a second leader,
 //! and a majority could fail to elect any.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::client::Connection;
 use support::wire::{Writer, code, opcode};
 
 use super::ensemble::{INIT_LIMIT, Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, NO_WATCH};
+use super::request::{self};
 use super::{SEEDS, Seed, for_seeds};
 use sim::disk::{Calls, FileKind};
 use sim::ensemble::{PORT_SHIFT, QUORUM_PORT, line, shifted_line};

@@ -1,10 +1,11 @@
 //! Read-only mode, standalone mode and local sessions.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::client::{Handshake, Received};
 use support::wire::code;
 
 use super::ensemble::{SHORT_TIMEOUT_MS, Settings, SimEnsemble};
-use super::request::{ANY_VERSION, EPHEMERAL, NO_WATCH, WATCH};
+use super::request::{EPHEMERAL, WATCH};
 use super::{SEEDS, for_seeds};
 use sim::schedule::SECOND;
 

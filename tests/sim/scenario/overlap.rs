@@ -1,10 +1,11 @@
 //! The log keeps several writes in flight, and still behaves as if it wrote one batch after another.
 
+use proto::record::NO_WATCH;
 use storage::MemDisk;
 use support::wire::{ANY_VERSION, opcode, record};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
 use sim::disk::{Calls, FileKind, LATENCY_MAX};
 use sim::faults::{Crash, Fault};

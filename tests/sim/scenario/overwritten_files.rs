@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use proto::record::NO_WATCH;
 use storage::disk::BLOCK;
 use storage::mem::{Call, block_on};
 use storage::{Disk, MemDisk};
@@ -17,7 +18,7 @@ use super::ensemble::{Settings, SimEnsemble};
 use super::removed_files::{
     FEW_SNAPSHOTS, MANY_SNAPSHOTS, NO_PURGING, assert_has_znodes, assert_survives_kill, fill, start_filled,
 };
-use super::request::{self, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::SECOND;

@@ -1,11 +1,11 @@
 //! Secret session passwords, and the way between them and the computed ones of ZooKeeper.
 
+use proto::record::ANY_VERSION;
 use support::client::Handshake;
 use support::proxied::Proxied;
 use support::wire::session_password;
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::ANY_VERSION;
 use super::{SEEDS, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};

@@ -1,9 +1,10 @@
 //! Container and TTL znodes are deleted when they are due, and not earlier.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::wire::{Writer, code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{SEEDS, for_seeds};
 use sim::schedule::SECOND;
 

@@ -6,12 +6,13 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use proto::record::NO_WATCH;
 use storage::mem::{Call, block_on};
 use storage::{Disk, MemDisk};
 use support::wire::{code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};

@@ -1,11 +1,11 @@
 //! A repaired member is like a damaged one: it does not vote until it has healed, or has been recovered.
 
+use proto::record::NO_WATCH;
 use storage::disk::BLOCK;
 
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::for_seeds;
 use super::healing::{assert_all_have_znode, damage_log, delete_log, forms_no_quorum_with_a_member_that_is_behind};
-use super::request::NO_WATCH;
 use sim::faults::Remedy;
 use sim::network::NodeId;
 use sim::schedule::SECOND;

@@ -11,7 +11,6 @@ pub(crate) const SEQUENTIAL: i32 = 2;
 
 /// Whether a read sets a watch.
 pub(crate) const WATCH: bool = true;
-pub(crate) const NO_WATCH: bool = false;
 
 /// The mode of addWatch, numbered as on the wire.
 #[derive(Clone, Copy)]

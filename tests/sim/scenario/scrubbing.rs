@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use storage::MemDisk;
 use support::wire::{code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};

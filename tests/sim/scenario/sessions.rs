@@ -5,12 +5,13 @@ mod stalls;
 
 use std::io::{Read as _, Write as _};
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::client::{Handshake, Reply};
 use support::proxied::{Proxied, Watches};
 use support::wire::{code, opcode};
 
 use super::ensemble::{SHORT_TIMEOUT_MS, Session, Settings, SimEnsemble};
-use super::request::{self, ANY_VERSION, NO_WATCH};
+use super::request::{self};
 use super::{SEEDS, for_seeds};
 use sim::ensemble::server::STOPPED;
 use sim::ensemble::{CLIENT_PORT, ELECTION_PORT, QUORUM_PORT};

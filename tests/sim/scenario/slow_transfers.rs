@@ -2,8 +2,10 @@
 //!
 //! Regression: the leader took such a learner for silent and started again, so that the learner never joined.
 
+use proto::record::ANY_VERSION;
+
 use super::ensemble::{Settings, SimEnsemble};
-use super::request::{ANY_VERSION, PERSISTENT};
+use super::request::PERSISTENT;
 use super::{Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;

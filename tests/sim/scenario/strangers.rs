@@ -5,12 +5,13 @@
 
 use std::ops::Range;
 
+use proto::record::NO_WATCH;
 use support::wire::opcode;
 
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::lists::{assert_all_have, list_of, prepare_reconfigurable, spawn_with, start_with};
 use super::member_lists::add_members;
-use super::request::{NO_WATCH, PERSISTENT};
+use super::request::PERSISTENT;
 use super::{SEEDS, Seed, for_seeds};
 use sim::ensemble::line;
 use sim::faults::Fault;

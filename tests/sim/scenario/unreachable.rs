@@ -1,7 +1,8 @@
 //! Members leave an elected leader that they cannot reach, long before `initLimit`.
 
+use proto::record::NO_WATCH;
+
 use super::ensemble::{INIT_LIMIT, QUORUM_BOOTSTRAP, Settings, SimEnsemble};
-use super::request::NO_WATCH;
 use super::{SEEDS, for_seeds};
 use sim::faults::Fault;
 use sim::network::set_of;

@@ -1,12 +1,13 @@
 //! With `forceSync=no`, members commit what their kernels have. Only a power cut can lose writes, and the members never
 //! disagree about them.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::random::Random;
 use support::wire::{code, opcode};
 
 use super::ensemble::{ActiveFault, Settings, SimEnsemble};
 use super::member_lists::{DYNAMIC, remove_members};
-use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
+use super::request::{self, PERSISTENT};
 use super::{SEEDS, for_seeds};
 use sim::faults::{Crash, Fault};
 use sim::network::NodeId;

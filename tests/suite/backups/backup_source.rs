@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use proto::record::NO_WATCH;
 use support::command::Finished;
 use support::ensemble::{self, Ensemble, Mode};
 use support::network;
@@ -16,7 +17,6 @@ use tempfile::TempDir;
 
 use crate::backups::backup::{Following, backup, cli_on_backup, paths_below, restore_elsewhere};
 use crate::backups::gaps::backup_with_gap;
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_failed};
 use crate::command_line::commands::{ringkeeper, ringkeeper_line};
 use crate::durability::saved::long_session;

@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use codec::java_dir::{self, LOG, SNAPSHOT};
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::sandbox::{IoUring, Sandbox};
@@ -17,7 +18,6 @@ use support::wait::until;
 use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use proto::record::NO_WATCH;
 use support::command::{Finished, run};
 use support::server::free_address;
 use support::wait::until;
@@ -14,7 +15,6 @@ use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
 use super::backup::{backup, start, zxid};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_failed};
 use crate::command_line::commands::binary;
 use crate::durability::saved::long_session;

@@ -6,12 +6,12 @@ mod space;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::server::{Kind, Server, Settings};
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_failed};
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::ensemble::{self, Ensemble};
@@ -15,7 +16,6 @@ use support::server::{Kind, Server, Settings, free_address};
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::{binary, damage_log};
 use crate::command_line::exit_code;

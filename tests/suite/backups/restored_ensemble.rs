@@ -8,6 +8,7 @@ use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 use std::path::Path;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::ensemble::{Ensemble, Settings};
 use support::server::{Kind, Server, listen_when_free};
@@ -15,7 +16,6 @@ use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::ringkeeper;
 use crate::command_line::exit_code;

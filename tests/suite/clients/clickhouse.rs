@@ -9,6 +9,7 @@ use std::mem;
 use std::net::SocketAddr;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::ensemble::{self, Ensemble, LIMIT};
 use support::proxy::Proxy;
@@ -17,7 +18,6 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::{ANY_VERSION, Writer, opcode};
 use support::{command, four_letter, needs, peers};
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::commands::binary;
 use crate::{start, under_test};
 

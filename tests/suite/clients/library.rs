@@ -31,12 +31,12 @@ use client::{
     Acl, Change, Client, ClientError, Code, Config, CreateMode, CreateOptions, WatchEvent, WatchScope, perms,
 };
 use futures_lite::future::{block_on, poll_once};
+use proto::record::{NO_WATCH, SET_WATCH};
 use support::client::Session;
 use support::server::{Server, Settings, free_address};
 use support::wait::{until, value};
 use support::wire::code;
 
-use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::command_line::assertions::assert_refused;
 use crate::command_line::commands::ringkeeper_line;
 use crate::start;
@@ -188,7 +188,7 @@ fn no_path_leaves_the_chroot() {
     // `/a/apple` only starts like the chroot `/a/app`, so its event must not reach `app`.
     let events = app.events();
     for path in ["/a/apple", "/a/app/x"] {
-        block_on(root.exists(path, WATCH)).unwrap();
+        block_on(root.exists(path, SET_WATCH)).unwrap();
         create(&root, path, CreateMode::Persistent).unwrap();
     }
     assert_eq!(&*block_on(events.recv()).unwrap().path, "/x");

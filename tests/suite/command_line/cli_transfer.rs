@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use client::perms;
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::dump::Dump;
@@ -14,7 +15,6 @@ use support::server::{Server, Settings};
 use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use support::wire::{ANY_VERSION, Writer, opcode, record};
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;

@@ -10,6 +10,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::server::{Kind, Server, Settings};
@@ -17,7 +18,6 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::{ANY_VERSION, code, opcode, record};
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit, assert_refused};
 use crate::command_line::exit_code;
 use crate::under_test;

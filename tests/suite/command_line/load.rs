@@ -17,13 +17,12 @@ use load::plan::{Load, LoadError};
 use load::progress::{Phase, Progress};
 use load::workload::{Operation, Pace};
 use proto::jute::encode;
-use proto::record::{ConnectResponse, GetChildrenResponse, PASSWORD_LEN, ReplyHeader};
+use proto::record::{ConnectResponse, GetChildrenResponse, NO_WATCH, PASSWORD_LEN, ReplyHeader};
 use support::client::Session;
 use support::command::run;
 use support::server::Settings;
 use support::wire::{Reader, code, frame, opcode};
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::frames::{opcode_of, read_frame};
 use crate::start;

@@ -6,13 +6,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use load::report::Report;
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::namespace::{self, Namespace};
 use support::server::{Server, Settings, free_address};
 use support::wire::create_mode::PERSISTENT;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::binary;
 use crate::command_line::exit_code;

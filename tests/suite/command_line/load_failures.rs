@@ -4,6 +4,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use serde_json::Value;
 use support::client::Session;
 use support::command::{self, Finished, run, without_host_env};
@@ -11,7 +12,6 @@ use support::server::{Server, Settings};
 use support::wire::create_mode::PERSISTENT;
 use support::wire::opcode;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper_line};
 use crate::command_line::interceptor::{Reply, start_proxy};

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use load::measurement::Measurement;
 use load::report::Report;
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::server::{Server, Settings};
 use support::wait::until;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::binary;
 use crate::start;

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{captured, kill, run};
 use support::needs;
@@ -17,7 +18,6 @@ use support::wait;
 use support::wire::ANY_VERSION;
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::exit_code;
 use crate::start;
 

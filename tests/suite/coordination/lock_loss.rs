@@ -9,11 +9,11 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use proto::record::NO_WATCH;
 use support::ensemble::{Ensemble, Settings};
 use support::network::{self, Network};
 use support::server::{self, Kind};
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::exit_code;
 use crate::coordination::jobs::{Holder, JobDir, state};
 use crate::{start, under_test};

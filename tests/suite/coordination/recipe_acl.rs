@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::server::{Kind, Server, Settings};
@@ -10,7 +11,6 @@ use support::wait::until;
 use support::wire::ANY_VERSION;
 use support::wire::code::NO_AUTH;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::exit_code;
 use crate::coordination::jobs::{JobDir, LIMIT};

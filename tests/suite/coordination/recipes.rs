@@ -10,6 +10,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{captured, kill, run};
 use support::peers;
@@ -20,7 +21,6 @@ use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use support::wire::opcode::{CREATE2, EXISTS, MULTI};
 
 use self::participant::{Participant, Relay};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::exit_code;
 use crate::start;

@@ -13,6 +13,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, kill, run, run_with_stdin, without_host_env};
 use support::needs;
@@ -21,7 +22,6 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::opcode::{GET_DATA, MULTI};
 use support::wire::{ANY_VERSION, frame};
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::frames::{opcode_of, read_frame};
 use crate::start;
 

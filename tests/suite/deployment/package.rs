@@ -19,6 +19,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use std::{env, fs};
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, kill, run, without_host_env};
 use support::needs;
@@ -27,7 +28,6 @@ use support::server::free_address;
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 
 /// How long a command may take. Only a hang comes close to it.

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use rustix::process::Signal;
 use support::client::Session;
 use support::command::{Finished, run};
@@ -22,7 +23,6 @@ use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{binary, damage_log};
 use crate::command_line::exit_code;

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use rustix::fs::OFlags;
 use support::client::Session;
 use support::command::{kill, run};
@@ -22,7 +23,6 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::{code, opcode, record};
 use tempfile::TempDir;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::suggested_commands::install_script;
 use crate::under_test;

@@ -4,12 +4,12 @@
 use std::process::Command;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use support::command::run;
 use support::server::{Server, Settings};
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::commands::ringkeeper;
 use crate::durability::saved::long_session;
 use crate::start;

@@ -1,12 +1,12 @@
 //! The counters that ZooKeeper 3.10 has added: one for each operation, and two for TTL znodes.
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::four_letter::{ask, value_of};
 use support::server::Settings;
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::{CONTAINER, PERSISTENT};
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::commands::ringkeeper;
 
 #[test]

@@ -5,13 +5,13 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 
+use proto::record::NO_WATCH;
 use support::client::Connection;
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
 use support::wire::create_mode::PERSISTENT;
 use support::wire::{ANY_VERSION, Writer, opcode, record};
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::under_test;
 
 /// The member that has the default limit.

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
+use proto::record::NO_WATCH;
 use support::client::{Handshake, Session};
 use support::ensemble::{self, Ensemble, LIMIT};
 use support::four_letter::metric;
@@ -15,7 +16,6 @@ use support::wire::create_mode::EPHEMERAL;
 use support::wire::session_password;
 use support::{command, peers};
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::under_test;
 
 /// Returns whether any file below `dir` contains `bytes`.

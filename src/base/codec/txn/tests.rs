@@ -1,5 +1,7 @@
 //! Tests with captured transactions, old formats and corrupt input.
 
+use proto::record::ANY_VERSION;
+
 use super::*;
 use crate::testdata;
 use tree::acl::{AclEntry, Identity, perms};
@@ -245,7 +247,6 @@ fn corrupt_entries_do_not_panic() {
 
 /// Returns a create, a setACL and a multi whose transactions are longer than their requests.
 fn growing_requests() -> [Request<'static>; 3] {
-    const ANY_VERSION: i32 = -1;
     const NO_TTL: i64 = -1;
     const SEQUENTIAL: i32 = 2;
     const CONTAINER: i32 = 4;

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use ids::Millis;
-use proto::record::{CheckVersionRequest, MultiOp, MultiRequest, Request, SyncRequest};
+use proto::record::{ANY_VERSION, CheckVersionRequest, MultiOp, MultiRequest, Request, SyncRequest};
 
 use crate::core::{Action, Core};
 
@@ -20,8 +20,6 @@ const PROBES: i64 = 32;
 /// When the remaining lease is below this percentage of the timeout, a probe is a transaction. That is about every
 /// fourth probe.
 const RENEW_BELOW_PERCENT: i64 = 55;
-/// The version that matches any other, on the wire.
-const ANY_VERSION: i32 = -1;
 
 /// The holders that need the lease, and the time of the next probe.
 #[derive(Default)]

@@ -4,13 +4,12 @@ mod pipeline;
 
 use std::pin::{Pin, pin};
 
-use proto::record::ConnectResponse;
+use proto::record::{ConnectResponse, NO_WATCH};
 
 use super::*;
 use crate::balance::Policy;
 use crate::core::Action;
 use crate::core::frames::bare;
-use crate::watch_flag::NO_WATCH;
 
 const CONNECT_TIMEOUT_MS: i64 = 100;
 const LIMIT_MS: i64 = 1_000;

@@ -3,7 +3,7 @@
 use futures_lite::future;
 use proto::record::{
     ExistsRequest, GetAclRequest, GetAclResponse, GetChildrenRequest, GetDataRequest, GetDataResponse, KIND_MARKER,
-    Request,
+    NO_WATCH, Request,
 };
 
 use super::entry::{Entry, Stage};
@@ -14,7 +14,6 @@ use crate::error::ClientError;
 use crate::handle::Client;
 use crate::kinds::{StatAndKind, reported_kind};
 use crate::pages::{Page, short_first_page};
-use crate::watch_flag::NO_WATCH;
 use crate::znodes::{decoded, owned_acl};
 
 /// The replies of one round.

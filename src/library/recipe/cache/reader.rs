@@ -17,12 +17,13 @@ use std::mem::take;
 use client::{Client, ClientError, Code, Events, WatchEvent, WatchScope, Watcher};
 use futures_lite::future;
 use ids::Millis;
+use proto::record::SET_WATCH;
 
 use super::batch::{Batch, ZnodeState};
 use super::census::{Census, Count, PendingContents};
 use super::{ROUNDS_MAX, Snapshot};
 use crate::paths::{SUBTREE_ROOT, absolute, relative};
-use crate::reads::{SET_WATCH, data_requests, decode_znode};
+use crate::reads::{data_requests, decode_znode};
 use crate::recovery::lacks_persistent_watches;
 use crate::view::{Depth, visited_znode, walk_subtree};
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use client::{Client, ClientError, Code};
 use futures_lite::future;
+use proto::record::NO_WATCH;
 
 use super::{Participant, in_order};
 use crate::background::{Background, Shared};
@@ -19,7 +20,6 @@ use crate::cache::Cache;
 use crate::guard::LockGuard;
 use crate::lock::{Lock, Mode};
 use crate::paths::validate;
-use crate::reads::NO_WATCH;
 use crate::recovery::recovering;
 use crate::view::Depth;
 

@@ -6,10 +6,10 @@
 use client::internal::{Attempts, MultiError, delete};
 use client::{Client, ClientError, RetryPolicy};
 use futures_lite::future;
+use proto::record::NO_WATCH;
 use tree::code::Code;
 
 use super::{Ephemerals, Naming, find};
-use crate::reads::NO_WATCH;
 use crate::recovery::recovering;
 
 /// What a read shows about a znode that this client has created.

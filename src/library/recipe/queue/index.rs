@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use client::{Change, Client, ClientError, WatchEvent, WatchScope, Watcher};
+use proto::record::SET_WATCH;
 
 use super::{Entry, parse_entry};
-use crate::reads::SET_WATCH;
 use crate::recovery::lacks_persistent_watches;
 
 /// The entries of one queue, in the order in which they are taken. Claims are not tracked.

@@ -8,11 +8,11 @@
 
 use client::internal::{Pipeline, WriteFailure, Written, decoded};
 use client::{Client, ClientError, Code, Znode};
-use proto::record::{ExistsRequest, ExistsResponse, GetDataRequest, Request};
+use proto::record::{ExistsRequest, ExistsResponse, GetDataRequest, NO_WATCH, Request};
 
 use super::bookmark::SeenMessage;
 use super::offsets::message_path;
-use crate::reads::{NO_WATCH, decode_znode};
+use crate::reads::decode_znode;
 
 /// The most messages of one read. Together with the check, they fill the window of a [`Pipeline`].
 const COUNT_MAX: usize = 199;

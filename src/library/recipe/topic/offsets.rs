@@ -8,11 +8,10 @@ use std::ops::Range;
 
 use client::{Client, ClientError, CreateMode};
 use futures_lite::future;
-use proto::record::Stat;
+use proto::record::{NO_WATCH, Stat};
 
 use crate::acl::creator_below;
 use crate::ephemerals::{DIGITS, sequence_number};
-use crate::reads::NO_WATCH;
 use crate::sequence::next_number;
 
 /// The prefix before the offset in a message's name.

@@ -5,18 +5,15 @@
 use client::internal::{Attempts, delete};
 use client::{Client, ClientError, Code};
 use futures_lite::future;
-use proto::record::{DeleteRequest, Request};
+use proto::record::{ANY_VERSION, DeleteRequest, NO_WATCH, Request};
 
 use super::offsets::{Offsets, message_path};
 use super::retention::{self, Retention, RetentionChange};
 use crate::contended::try_set;
-use crate::reads::NO_WATCH;
 use crate::search;
 
 /// The maximum number of old messages deleted in one transaction.
 const BATCH_LEN_MAX: usize = 200;
-/// The version that matches any other, on the wire.
-const ANY_VERSION: i32 = -1;
 
 /// The new message as of which the policy is applied.
 #[derive(Clone, Copy)]

@@ -5,12 +5,12 @@
 
 use client::internal::Attempts;
 use client::{Client, ClientError};
+use proto::record::NO_WATCH;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::creator_below;
 use crate::contended::{try_create, try_set};
 use crate::paths::child;
-use crate::reads::NO_WATCH;
 
 /// The default number of messages to retain.
 pub const RETAINED_DEFAULT: u32 = 10_000;

@@ -5,10 +5,10 @@
 
 use client::internal::{Attempts, Failure};
 use client::{Client, ClientError, State};
+use proto::record::NO_WATCH;
 use tree::code::Code;
 
 use crate::ephemerals::Ephemerals;
-use crate::reads::NO_WATCH;
 
 /// A named subscription that this client holds.
 pub struct Subscription {

@@ -13,7 +13,7 @@
 use bytes::Bytes;
 use ids::Xid;
 use proto::keeper::{KeeperOp, WriteOp};
-use proto::record::{CheckVersionRequest, DeleteRequest, MultiOp, MultiRequest};
+use proto::record::{ANY_VERSION, CheckVersionRequest, DeleteRequest, MultiOp, MultiRequest};
 use runtime::work;
 use tree::acl::perms;
 use tree::apply::OpResult;
@@ -39,8 +39,6 @@ const EXPANSION_MAX_BYTES: usize = 1 << 20;
 
 /// The value of a recursive delete's `limit` field with which the client allows any number of nodes.
 const NO_LIMIT: u32 = u32::MAX;
-/// The version of a delete that matches every node.
-const ANY_VERSION: i32 = -1;
 /// The two highest bits, which are set in the cxid of a batch.
 const PRUNING_CXID_BITS: i32 = i32::MIN >> 1;
 

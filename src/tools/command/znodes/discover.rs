@@ -13,6 +13,7 @@ use comfy_table::presets::NOTHING;
 use output::stdout::{is_pipe_closed, print_json};
 use output::terminal::escape_field;
 use output::{errln, outln};
+use proto::record::NO_WATCH;
 use recipe::Cache;
 use recipe::instance::Instance;
 use recipe::services::{ServiceListing, list};
@@ -23,7 +24,6 @@ use super::change::Change;
 use crate::error::CommandError;
 use crate::options::client::node_path;
 use crate::options::recipe::RecipeArguments;
-use crate::watch_flag::NO_WATCH;
 
 /// Register and discover the instances of a service.
 #[derive(Debug, Args)]

@@ -8,6 +8,7 @@ use client::Client;
 use output::stdout::print_json;
 use output::terminal::escape_field;
 use output::{errln, outln};
+use proto::record::{NO_WATCH, SET_WATCH};
 use recipe::ephemerals::Ephemerals;
 use recipe::group::{Layout, Member, keep_registered, member_znode, members, read};
 use recipe::view::{View, ZnodeChange};
@@ -21,7 +22,6 @@ use crate::job::{Job, owner};
 use crate::options::client::node_path;
 use crate::options::files::FileOrStream;
 use crate::options::recipe::{RecipeArguments, node_name};
-use crate::watch_flag::{NO_WATCH, SET_WATCH};
 
 /// Join a group of live processes, or list and watch its members.
 #[derive(Debug, Args)]

@@ -9,6 +9,7 @@ use client::Client;
 use output::stdout::print_json;
 use output::terminal::escape_field;
 use output::{errln, outln};
+use proto::record::NO_WATCH;
 use recipe::election::{Participant, participants};
 use recipe::lock::{Lock, Mode};
 use recipe::stripes::{STRIPES_MAX, stripe, stripe_path};
@@ -22,7 +23,6 @@ use crate::error::CommandError;
 use crate::job::{CommandInput, Job, owner};
 use crate::options::client::node_path;
 use crate::options::recipe::RecipeArguments;
-use crate::watch_flag::NO_WATCH;
 
 /// Run a command while holding a distributed lock.
 ///

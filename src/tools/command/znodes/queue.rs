@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use client::Client;
 use output::stdout::{is_output_lost, is_pipe_closed, print_item, print_json};
 use output::{errln, outln};
+use proto::record::NO_WATCH;
 use recipe::queue::{Entry, Item, PRIORITY, PRIORITY_MAX, Queue};
 use serde_json::json;
 use time_format::duration;
@@ -19,7 +20,6 @@ use crate::error::{CommandError, report_exit};
 use crate::job::{CommandInput, Job, owner};
 use crate::options::client::node_path;
 use crate::options::recipe::RecipeArguments;
-use crate::watch_flag::NO_WATCH;
 
 /// The most lines that `push --lines` sends in one transaction, unless it sends a whole file.
 const BATCH_LEN_MAX: usize = 250;

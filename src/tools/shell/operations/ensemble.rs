@@ -3,7 +3,7 @@
 use client::internal::decoded;
 use output::errln;
 use proto::VERSION_TEXT;
-use proto::record::{GetDataRequest, GetDataResponse, ReconfigRequest, Request};
+use proto::record::{ANY_VERSION, GetDataRequest, GetDataResponse, ReconfigRequest, Request};
 use serde_json::json;
 use tree::tree::CONFIG;
 use zab::change::MembershipChange;
@@ -12,7 +12,7 @@ use zab::config::EnsembleConfig;
 use super::nodes::show_stat;
 use crate::failure::CliError;
 use crate::member_list;
-use crate::options::{ANY_VERSION, ParsedArgs};
+use crate::options::ParsedArgs;
 use crate::reading::read_file;
 use crate::session::Cli;
 

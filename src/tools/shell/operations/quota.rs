@@ -7,13 +7,13 @@ use client::internal::walk::{Walk, WalkDetail};
 use client::path::parent;
 use client::{Client, CreateMode};
 use output::errln;
-use proto::record::{CreateRequest, Request};
+use proto::record::{ANY_VERSION, CreateRequest, Request};
 use serde_json::json;
 use tree::code::Code;
 use tree::quota::{LIMITS, QuotaText, ROOT, STATS};
 
 use crate::failure::CliError;
-use crate::options::{ANY_VERSION, ParsedArgs};
+use crate::options::ParsedArgs;
 use crate::parents::creator_of;
 use crate::session::Cli;
 

@@ -9,7 +9,7 @@ use output::outln;
 use proto::record::{
     Acl, Create2Response, CreateRequest, CreateResponse, CreateTtlRequest, DeleteRequest, ExistsRequest,
     ExistsResponse, GetAclRequest, GetAllChildrenNumberRequest, GetAllChildrenNumberResponse, GetChildrenRequest,
-    GetDataRequest, Request, SetAclRequest, SetAclResponse, SetDataRequest, SetDataResponse, SyncRequest,
+    GetDataRequest, NO_WATCH, Request, SetAclRequest, SetAclResponse, SetDataRequest, SetDataResponse, SyncRequest,
 };
 use serde_json::json;
 use time_format::duration::millis;
@@ -23,7 +23,6 @@ use crate::reading::read_file;
 use crate::records::TTL_FLAGS;
 use crate::session::Cli;
 use crate::show::from_base64;
-use crate::watch_flag::NO_WATCH;
 
 /// The create flags of a sequential TTL znode.
 const SEQUENTIAL_TTL_FLAGS: i32 = 6;

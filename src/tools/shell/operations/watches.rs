@@ -6,7 +6,7 @@ use client::{Change, Event, State};
 use futures_lite::future;
 use output::errln;
 use output::stdout::is_pipe_closed;
-use proto::record::{AddWatchRequest, RemoveWatchesRequest, Request};
+use proto::record::{AddWatchRequest, NO_WATCH, RemoveWatchesRequest, Request};
 use serde_json::{Value, json};
 use time_format::dates::java_date;
 
@@ -15,7 +15,6 @@ use crate::options::ParsedArgs;
 use crate::overlap::relative;
 use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
 use crate::show::one_line;
-use crate::watch_flag::NO_WATCH;
 
 /// The protocol values of the modes of `addWatch`.
 const PERSISTENT: i32 = 0;

@@ -5,12 +5,11 @@
 use client::internal::{Reply, StatAndKind, decoded, owned_acl, reported_kind};
 use client::{Client, ClientError};
 use futures_lite::future;
-use proto::record::{Acl, GetAclRequest, GetAclResponse, GetDataRequest, GetDataResponse, Request, Stat};
+use proto::record::{Acl, GetAclRequest, GetAclResponse, GetDataRequest, GetDataResponse, NO_WATCH, Request, Stat};
 use tree::acl::perms;
 use tree::code::Code;
 
 use super::{ZnodeKind, is_staged};
-use crate::watch_flag::NO_WATCH;
 
 /// The result of a read. It is `None` if the znode does not exist.
 pub(super) type Found<T> = Result<Option<T>, ClientError>;

@@ -5,11 +5,11 @@
 //! Sometimes the third is made unreadable first, so that its deletion causes no event.
 
 use client::{Acl, Client, ClientError, Code, CreateMode, Znode, perms};
+use proto::record::NO_WATCH;
 use recipe::view::View;
 
 use super::ROOT;
 
-const NO_WATCH: bool = false;
 /// The number of znodes in a generation.
 pub(crate) const ZNODES: usize = 3;
 

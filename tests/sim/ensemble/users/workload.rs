@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use client::{Client, ClientError};
 use futures_lite::future;
+use proto::record::NO_WATCH;
 use recipe::barrier::DoubleBarrier;
 use recipe::counter::{Counter, Form};
 use recipe::election::Leadership;
@@ -22,7 +23,6 @@ use support::wire::code::SYSTEM_ERROR;
 use super::{ClientBug, MESSAGE_ID_STEP, ROOT, Recipe, RecipeEvent, RecipeSetup, cache};
 use crate::network::NodeId;
 
-const NO_WATCH: bool = false;
 /// The number of rounds that a client must complete after the last fault.
 const ROUNDS_TO_FINISH: usize = 3;
 

@@ -1,11 +1,12 @@
 //! Tools that replace a server or its disk. `lost_majority` has the loss of most disks, and `new_addresses` has pods that
 //! keep their volumes.
 
+use proto::record::NO_WATCH;
+
 use super::{THREE, with_wildcard};
 use crate::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use crate::lists::{assert_all_have, spawn_with};
 use crate::overwritten_files::move_to_new_disk;
-use crate::request::NO_WATCH;
 use crate::{SEEDS, for_seeds};
 use sim::faults::Fault;
 use sim::schedule::SECOND;

@@ -1,7 +1,7 @@
 //! What clients of the other members see of a write that a follower has just acknowledged.
 
 use proto::jute::{decode, encode};
-use proto::record::{CONTROL_OP, ControlReply, ControlRequest};
+use proto::record::{ANY_VERSION, CONTROL_OP, ControlReply, ControlRequest, NO_WATCH};
 use sim::faults::Fault;
 use sim::network::NodeId;
 use sim::schedule::SECOND;
@@ -10,7 +10,7 @@ use tree::acl::perms;
 
 use super::{DELAY, ONE_ROUND_TRIP_MAX, get, set, start_apart_with, time};
 use crate::ensemble::{Session, Settings, SimEnsemble};
-use crate::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT};
+use crate::request::{self, EPHEMERAL, PERSISTENT};
 use crate::{SEEDS, Seed, for_seeds};
 
 /// The node after the three voters.

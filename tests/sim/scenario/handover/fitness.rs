@@ -1,12 +1,12 @@
 //! Leadership leaves a member that cannot write, and moves only to a member that the voters can follow.
 
 use proto::jute::{decode, encode};
-use proto::record::{CONTROL_OP, ControlReply, ControlRequest, NO_MEMBER};
+use proto::record::{ANY_VERSION, CONTROL_OP, ControlReply, ControlRequest, NO_MEMBER, NO_WATCH};
 use support::client::Received;
 use support::wire::{code, opcode};
 
 use crate::ensemble::{INIT_LIMIT, SHORT_TIMEOUT_MS, SYNC_LIMIT, Session, Settings, SimEnsemble};
-use crate::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT};
+use crate::request::{self, EPHEMERAL, PERSISTENT};
 use crate::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;

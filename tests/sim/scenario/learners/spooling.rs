@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use proto::record::ANY_VERSION;
 use sim::faults::Fault;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
@@ -9,7 +10,7 @@ use storage::MemDisk;
 
 use super::{OBSERVER, begin_transfer};
 use crate::ensemble::{ActiveFault, Settings, SimEnsemble};
-use crate::request::{ANY_VERSION, PERSISTENT};
+use crate::request::PERSISTENT;
 use crate::{Seed, for_seeds};
 
 const ZNODES: usize = 200;

@@ -1,9 +1,10 @@
 //! The sessions of a follower that loses its leader again and again, and rejoins it each time.
 
+use proto::record::NO_WATCH;
 use support::wire::{code, opcode};
 
 use crate::ensemble::{Session, Settings, SimEnsemble};
-use crate::request::{self, EPHEMERAL, NO_WATCH};
+use crate::request::{self, EPHEMERAL};
 use crate::{SEEDS, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};

@@ -1,9 +1,10 @@
 //! A server does not blame its clients or its followers for its own stall, or for its own lack of room.
 
+use proto::record::{ANY_VERSION, NO_WATCH};
 use support::wire::opcode;
 
 use crate::ensemble::{SHORT_TIMEOUT_MS, SYNC_LIMIT, Session, Settings, SimEnsemble};
-use crate::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT};
+use crate::request::{self, EPHEMERAL, PERSISTENT};
 use crate::{Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;

@@ -2,12 +2,12 @@
 
 use std::fs;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::server::{Kind, Server, Settings};
 use support::wire::create_mode::PERSISTENT;
 
 use super::{BACK, Deployment, GUARD};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::run;
 use support::ensemble::Ensemble;
@@ -14,7 +15,6 @@ use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
 use super::{MAX_BUFFER, Tripwire, empty_ensemble, has_znode, reconfigurable, remove_data, settings, three_of_ours};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use client::Client;
 use futures_lite::future::{block_on, poll_once};
+use proto::record::NO_WATCH;
 use recipe::barrier::DoubleBarrier;
 use support::client::Session;
 use support::server::{Server, Settings};
 use support::wait::until;
 
 use super::config;
-use crate::clients::watch_flag::NO_WATCH;
 use crate::start;
 
 const PATH: &str = "/barrier";

@@ -7,11 +7,11 @@ use client::{
     Acl, Client, ClientError, Code, CreateMode, CreateOptions, RetryPolicy, State, WatchEvent, WatchScope, perms,
 };
 use futures_lite::future::{block_on, poll_once};
+use proto::record::{NO_WATCH, SET_WATCH};
 use support::server::Settings;
 use support::wire::{code, opcode};
 
 use super::{config, connect, create, wait_on};
-use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{ringkeeper, ringkeeper_line};
 use crate::command_line::frames::opcode_of;
@@ -28,7 +28,7 @@ fn create_with_parents(client: &Client, path: &str, mode: CreateMode) -> Result<
 fn try_every_operation(client: &Client, path: &str) -> Vec<Option<ClientError>> {
     vec![
         block_on(client.get(path, NO_WATCH)).err(),
-        block_on(client.exists(path, WATCH)).err(),
+        block_on(client.exists(path, SET_WATCH)).err(),
         block_on(client.children(path, NO_WATCH)).err(),
         block_on(client.get_acl(path)).err(),
         block_on(client.sync(path)).err(),

@@ -6,6 +6,7 @@ use std::pin::pin;
 
 use client::{ClientError, Code, CreateMode, WatchScope, members};
 use futures_lite::future::{block_on, poll_once};
+use proto::record::NO_WATCH;
 use recipe::queue::Queue;
 use recipe::topic::{Retention, Topic};
 use recipe::view::Depth;
@@ -14,7 +15,6 @@ use support::server::Settings;
 
 use super::roots::{RECIPES, use_recipe};
 use super::{connect, wait_on};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::start;
 
 #[track_caller]

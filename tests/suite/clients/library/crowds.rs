@@ -8,6 +8,7 @@ use std::time::Duration;
 use client::survey::ServerStats;
 use client::{Client, CreateMode};
 use futures_lite::future::block_on;
+use proto::record::SET_WATCH;
 use recipe::queue::{PRIORITY, Queue};
 use recipe::{Lock, LockGuard, Mode};
 use support::client::Session;
@@ -17,7 +18,6 @@ use support::wait::until;
 use support::wire::{ANY_VERSION, opcode};
 
 use super::{config, connect, create, wait_on};
-use crate::clients::watch_flag::WATCH;
 use crate::command_line::frames::opcode_of;
 use crate::command_line::interceptor::{Reply, start_proxy_with};
 use crate::start;
@@ -64,7 +64,7 @@ fn an_event_concerns_only_the_guard_of_its_znode() {
     let holder = Holder::start(&server, super::LIMIT, is_watching);
     until("all guards watch", || holder.requests() == LOCKS * ZNODES_PER_LOCK);
 
-    block_on(holder.client.exists("/unrelated", WATCH)).unwrap();
+    block_on(holder.client.exists("/unrelated", SET_WATCH)).unwrap();
     create(&holder.client, "/unrelated", CreateMode::Persistent).unwrap();
     let mut other = Session::open(server.address());
     other.delete(holder.guards[7].znode(), ANY_VERSION).unwrap();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use client::{Client, ClientError, Code};
 use futures_lite::future::{block_on, poll_once};
+use proto::record::{NO_WATCH, SET_WATCH};
 use recipe::semaphore::Layout;
 use recipe::{Lock, Mode, Semaphore};
 use support::client::Session;
@@ -14,7 +15,6 @@ use support::wire::ANY_VERSION;
 
 use super::{config, connect, wait_on};
 use crate::backups::backup::zxid;
-use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::start;
 
 fn lock(client: &Client) -> Lock {
@@ -41,8 +41,8 @@ fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
         topic.subscribe("name", None).await?;
         counter.change(|value| value.checked_add(1)).await?;
         barrier.enter(None).await?;
-        recipe::config::read(&client, "/config", WATCH).await?;
-        recipe::services::list(&client, "/services", WATCH).await?;
+        recipe::config::read(&client, "/config", SET_WATCH).await?;
+        recipe::services::list(&client, "/services", SET_WATCH).await?;
         let cache = recipe::Cache::start(&client, "/config", recipe::view::Depth::All).await?;
         recipe::Election::join(&client, "/leader", "name")?
             .while_leader(|_| cache.changed())

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
 use client::{Client, ClientError, CreateMode};
+use proto::record::NO_WATCH;
 use recipe::barrier::{self, DoubleBarrier};
 use recipe::counter::Counter;
 use recipe::queue::{PRIORITY, Queue};
@@ -16,7 +17,6 @@ use support::wire::opcode;
 
 use super::queues::{CLAIM, ENTRY, is_delete};
 use super::{config, connect, create, wait_on};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::frames::opcode_of;
 use crate::command_line::interceptor::{Reply, start_proxy_for, start_proxy_with};
 use crate::start;

@@ -1,12 +1,12 @@
 //! A queue's consumer that has lost its claim leaves the item and the next consumer's claim alone.
 
 use client::{Acl, Client, Code, perms};
+use proto::record::NO_WATCH;
 use recipe::queue::{Item, PRIORITY, Queue};
 use support::server::{Server, Settings};
 use support::wire::opcode;
 
 use super::{config, connect, wait_on};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::frames::opcode_of;
 use crate::command_line::interceptor::{Reply, start_proxy_for};
 use crate::start;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use client::{Acl, Client, ClientError, Code, CreateMode, RetryPolicy, perms};
 use futures_lite::future::{block_on, poll_once};
+use proto::record::NO_WATCH;
 use recipe::barrier::{self, DoubleBarrier};
 use recipe::queue::Queue;
 use recipe::semaphore::Layout;
@@ -22,7 +23,6 @@ use support::wire::{code, frame};
 
 use super::{config, connect, wait_on};
 use crate::backups::backup;
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::frames::read_frame;
 use crate::{start, under_test};

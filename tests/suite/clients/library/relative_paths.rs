@@ -2,13 +2,13 @@
 
 use client::{Client, CreateMode};
 use futures_lite::future::block_on;
+use proto::record::NO_WATCH;
 use recipe::Cache;
 use recipe::config::{self, Settings as SharedSettings};
 use recipe::view::{Depth, View};
 use support::server::Settings;
 
 use super::{connect, wait_on};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::start;
 
 /// Returns the paths of all znodes below `root`.

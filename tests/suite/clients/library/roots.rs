@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::{Client, ClientError, Code, CreateMode};
 use futures_lite::future::block_on;
+use proto::record::{NO_WATCH, SET_WATCH};
 use recipe::barrier::{self, DoubleBarrier};
 use recipe::counter::Counter;
 use recipe::group::{self, Member};
@@ -16,7 +17,6 @@ use recipe::{Cache, Election, Lock, Mode, Registration, Semaphore, config, elect
 use support::server::Settings;
 
 use super::{connect, wait_on};
-use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::start;
 
 pub(super) const RECIPES: [&str; 13] = [
@@ -125,7 +125,7 @@ fn use_topic(client: &Client, path: &str) -> Result<(), ClientError> {
 
 fn use_config(client: &Client, path: &str) -> Result<(), ClientError> {
     wait_on(config::write(client, path, &[("db.url".into(), "x".into())], &[]))?;
-    assert_eq!(block_on(config::read(client, path, WATCH))?["db.url"], "x");
+    assert_eq!(block_on(config::read(client, path, SET_WATCH))?["db.url"], "x");
 
     wait_on(config::write(client, path, &[], &["db.url".into()]))?;
     assert_eq!(

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use client::{Client, ClientError, Config};
 use futures_lite::future::block_on;
+use proto::record::NO_WATCH;
 use support::ensemble::{Ensemble, Settings};
 use support::wait::{until, value};
 
 use super::service_example::serve;
 use super::{config, wait_on};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::frames::spawn_copy;
 use crate::under_test;
 

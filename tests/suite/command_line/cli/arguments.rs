@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use proto::record::NO_WATCH;
 use serde_json::{Value, json};
 use support::client::Session;
 use support::command::run;
@@ -9,7 +10,6 @@ use support::needs;
 use support::server::Settings;
 
 use super::{LIMIT, fill, run_cli, run_with_input, stdout_of};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit, assert_lacks, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;

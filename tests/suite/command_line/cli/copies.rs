@@ -1,5 +1,6 @@
 //! A copy works like its original: protected parents keep their ACL, and parents keep their sequence counter.
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::Finished;
 use support::server::{Kind, Server, Settings};
@@ -7,7 +8,6 @@ use support::wire::ANY_VERSION;
 use support::wire::create_mode::{EPHEMERAL_SEQUENTIAL, PERSISTENT_SEQUENTIAL};
 
 use super::{run_cli, run_with_input, stdout_of};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper_line};
 use crate::start;

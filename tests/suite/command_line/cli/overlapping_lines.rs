@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::process::Command;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run, run_with_stdin};
 use support::round_trips::{Counted, Next, Relay, Shape, floor};
@@ -11,7 +12,6 @@ use support::wire::opcode;
 
 use super::walks::cli_at;
 use super::{LIMIT, run_with_input, stdout_of};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit, assert_refused};
 use crate::command_line::exit_code;
 use crate::command_line::interceptor::{Reply, start_proxy};

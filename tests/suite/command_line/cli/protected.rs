@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::Finished;
 use support::server::{Server, Settings};
@@ -12,7 +13,6 @@ use support::wait::until;
 use super::exports::without_marks;
 use super::scripts::{spawn, terminate};
 use super::{cli, run_cli, run_with_input, stdout_of};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks, assert_refused};
 use crate::start;
 

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{run, run_with_stdin};
 use support::server::{Server, Settings};
@@ -12,7 +13,6 @@ use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
 use super::{LIMIT, cli, run_cli, run_with_input, stdout_of};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_exit, assert_failed, assert_lacks, assert_refused};
 use crate::command_line::commands::binary;
 use crate::command_line::exit_code;

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use proto::record::SET_WATCH;
 use support::client::Session;
 use support::command::run;
 use support::four_letter::ask;
@@ -11,7 +12,6 @@ use support::wire::create_mode::PERSISTENT;
 
 use super::exports::start_with_sasl_scheme;
 use super::{FIRST_PROMPT, InteractiveCli, LIMIT, stdout_of};
-use crate::clients::watch_flag::WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::binary;
 use crate::start;
@@ -117,7 +117,7 @@ fn an_id_or_a_user_cannot_forge_a_row() {
 fn a_watched_path_cannot_forge_a_row_of_a_four_letter_command() {
     let server = start(Settings::new().line("4lw.commands.whitelist", "*"));
     let mut session = Session::open(server.address());
-    assert!(session.exists("/a\n\t0x1\x1b[2J", WATCH).is_err());
+    assert!(session.exists("/a\n\t0x1\x1b[2J", SET_WATCH).is_err());
 
     let escaped = r"/a\n\t0x1\u{1b}[2J";
     let id = session.id();

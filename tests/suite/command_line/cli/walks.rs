@@ -5,6 +5,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::run;
 use support::needs;
@@ -14,7 +15,6 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::{ANY_VERSION, opcode};
 
 use super::{LIMIT, run_cli, stdout_of};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::binary;
 use crate::command_line::interceptor::{Reply, start_proxy};

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::round_trips::{Counted, Relay, Shape, Tree, floor};
@@ -12,7 +13,6 @@ use support::wire::{ANY_VERSION, opcode};
 
 use super::walks::cli_at;
 use super::{LIMIT, run_cli, run_with_input, stdout_of};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::interceptor::{Reply, start_proxy};
 use crate::start;

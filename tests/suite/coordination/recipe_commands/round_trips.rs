@@ -3,12 +3,12 @@
 use std::ops::Range;
 use std::process::Command;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::round_trips::{Counted, Relay, floor};
 use support::server::{Kind, Server, Settings};
 use support::wire::create_mode::PERSISTENT;
 
-use crate::clients::watch_flag::NO_WATCH;
 use crate::start;
 
 /// The levels of a topic or a queue: its root, the parent of the messages or items, and those.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use codec::election::encode_introduction;
 use ids::{Sid, Zxid};
-use proto::record::ReconfigRequest;
+use proto::record::{ANY_LIST_VERSION, ReconfigRequest};
 use tree::code::Code;
 use zab::change::{ChangeError, MembershipChange};
 use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
@@ -27,9 +27,6 @@ use super::Member;
 use crate::link::messages::{ObserverRelay, ObserverRoute, ToLink};
 use crate::mailbox::messages::ToLog;
 use crate::replica::log_port::LogPort;
-
-/// The version with which a client accepts any current configuration.
-const ANY_VERSION: i64 = -1;
 
 /// What the log does if the disk has no room for the committed configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,7 +78,7 @@ impl Member {
         }
 
         let current = electorate.committed();
-        if request.cur_config_id != ANY_VERSION && request.cur_config_id != current.version().cast_signed() {
+        if request.cur_config_id != ANY_LIST_VERSION && request.cur_config_id != current.version().cast_signed() {
             return Err(Code::BadVersion);
         }
 

@@ -9,6 +9,7 @@ use client::balance::{Balancer, Policy};
 use futures_lite::future;
 use output::stdout::{is_output_lost, is_pipe_closed};
 use output::{errln, outln};
+use proto::record::NO_WATCH;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use recipe::Cache;
@@ -19,7 +20,6 @@ use user_file::dash::{StdinUse, take_stdin};
 use crate::error::CommandError;
 use crate::exit::Exit;
 use crate::options::client::{ClientArguments, node_path};
-use crate::watch_flag::NO_WATCH;
 use crate::znodes::line_stream::LineStream;
 
 /// The most keys that `--each` handles before it looks for changes to the service.

@@ -10,13 +10,13 @@ use std::io::{self, Seek, SeekFrom};
 use client::{Client, ClientError, CreateMode, REQUEST_TOO_LARGE};
 use futures_lite::future;
 use output::errln;
+use proto::record::NO_WATCH;
 use recipe::queue::{ITEMS_MAX, Queue};
 
 use super::BATCH_LEN_MAX;
 use crate::error::CommandError;
 use crate::job::owner;
 use crate::options::client::ClientArguments;
-use crate::watch_flag::NO_WATCH;
 use crate::znodes::input::{Input, read_error};
 use crate::znodes::line_stream::{Batch, Batches, INPUT_LEN_MAX};
 

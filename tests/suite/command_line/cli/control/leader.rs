@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 
+use proto::record::NO_WATCH;
 use support::client::Session;
 use support::ensemble::Ensemble;
 use support::four_letter::ask;
@@ -14,7 +15,6 @@ use support::transcript::Transcript;
 use support::wire::create_mode::EPHEMERAL_SEQUENTIAL;
 
 use super::{BINARY, json, run_against, run_as_super, settings, start_ensemble, transfer};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_refused;
 use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::{fs, thread};
 
+use proto::record::NO_WATCH;
 use serde_json::json;
 use support::certificates::{Authority, LOOPBACK};
 use support::client::Session;
@@ -17,7 +18,6 @@ use super::{
     BINARY, CONTROL_OP, SUPER_DIGEST, assert_expired, close_line, json, run_against, run_as_super, settings,
     start_ensemble, transfer,
 };
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::{start, under_test};
 

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Instant;
 
+use proto::record::NO_WATCH;
 use serde_json::Value;
 use support::client::Session;
 use support::ensemble::LIMIT;
@@ -11,7 +12,6 @@ use support::server::Settings;
 use support::wire::{ANY_VERSION, Writer, opcode};
 
 use super::{SUPER_DIGEST, json, run_against, run_as_super, settings, start_ensemble};
-use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks, assert_refused};
 use crate::start;
 
