@@ -122,17 +122,17 @@ pub fn describe_code(code: i32) -> String {
 
 /// Returns the description of `code` in `descriptions`, or a general one if it has none.
 pub(crate) fn describe_from(descriptions: &[(Code, &str)], code: i32) -> String {
-    match descriptions.iter().find(|(known, _)| known.to_i32() == code) {
+    match descriptions.iter().find(|(known, _)| code == *known) {
         Some((_, description)) => (*description).to_owned(),
         None => format!("the server returned error code {code}"),
     }
 }
 
 impl ClientError {
-    /// Creates the error for an operation on `path` that the server rejected.
-    pub fn refused(code: i32, path: &str) -> ClientError {
+    /// Creates the error for an operation on `path` that the server rejected. `code` is a [`Code`] or its number.
+    pub fn refused(code: impl Into<i32>, path: &str) -> ClientError {
         ClientError::Refused {
-            code,
+            code: code.into(),
             path: path.into(),
         }
     }
@@ -182,7 +182,7 @@ impl ClientError {
 
     /// Returns whether the error has this code.
     pub fn is(&self, wanted: Code) -> bool {
-        self.code() == wanted.to_i32()
+        self.code() == wanted
     }
 }
 

@@ -319,7 +319,7 @@ impl Client {
             .wait(self)
             .await
             .map_err(|failure| self.error(failure, NO_PATH))?;
-        let undecodable = |_| ClientError::refused(Code::MarshallingError.to_i32(), NO_PATH);
+        let undecodable = |_| ClientError::refused(Code::MarshallingError, NO_PATH);
         proto::jute::decode(&reply.record).map_err(undecodable)
     }
 

@@ -233,7 +233,7 @@ pub async fn voters_min(
         ..MembershipChange::default()
     };
     match change(client, &probe, Some(current.version())).await {
-        Err(ClientError::Refused { code, .. }) if code == Code::NewConfigNoQuorum.to_i32() => Ok(1),
+        Err(ClientError::Refused { code, .. }) if code == Code::NewConfigNoQuorum => Ok(1),
         Err(error) if error.is_closed() => Err(error),
         Ok(_) | Err(ClientError::Refused { .. }) => Ok(VOTERS_MIN_DEFAULT),
         Err(error) => Err(error),
@@ -242,7 +242,7 @@ pub async fn voters_min(
 
 /// Returns `code`, unless it is `BadVersion`, which the requests of [`preflight`] provoke on purpose.
 fn unexpected_error(code: i32) -> Option<i32> {
-    (code != Code::BadVersion.to_i32()).then_some(code)
+    (code != Code::BadVersion).then_some(code)
 }
 
 /// Descriptions of the error codes that a reconfig can return.

@@ -98,7 +98,7 @@ pub fn short_first_page() -> Vec<u8> {
 /// Decodes the record at the start of a reply, and returns the bytes after it too.
 pub(crate) fn decode_start<'a, T: Record<'a>>(bytes: &'a [u8], path: &str) -> Result<(T, &'a [u8]), ClientError> {
     let mut reader = Reader::new(bytes);
-    let record = T::decode(&mut reader).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), path))?;
+    let record = T::decode(&mut reader).map_err(|_| ClientError::refused(Code::MarshallingError, path))?;
     Ok((record, reader.rest()))
 }
 

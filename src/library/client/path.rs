@@ -18,7 +18,7 @@ pub(crate) const SEQUENTIAL_FLAGS: [i32; 3] = [2, 3, 6];
 /// # Errors
 /// [`Code::BadArguments`] if the path is invalid.
 pub fn validate(path: &str) -> Result<(), ClientError> {
-    tree::path::validate(path).map_err(|_| ClientError::refused(Code::BadArguments.to_i32(), path))
+    tree::path::validate(path).map_err(|_| ClientError::refused(Code::BadArguments, path))
 }
 
 /// Returns the path of the child `name` of `parent`, which may be the root.

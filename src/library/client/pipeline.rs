@@ -264,7 +264,7 @@ impl Client {
 impl WriteFailure {
     /// Returns whether the request was rejected with this code.
     pub fn is(self, wanted: Code) -> bool {
-        matches!(self, WriteFailure::Refused { code, .. } if code == wanted.to_i32())
+        matches!(self, WriteFailure::Refused { code, .. } if code == wanted)
     }
 
     /// Converts the failure of a request of `client` for `path`.

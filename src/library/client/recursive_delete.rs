@@ -50,7 +50,7 @@ impl Client {
     ) -> Result<u64, ClientError> {
         validate(path)?;
         if is_reserved(&self.root().absolute(path)) {
-            return Err(ClientError::refused(Code::BadArguments.to_i32(), path));
+            return Err(ClientError::refused(Code::BadArguments, path));
         }
         let mut count = 0;
         for _ in 0..PASSES_MAX {
@@ -71,7 +71,7 @@ impl Client {
                 return Ok(count);
             }
         }
-        Err(ClientError::refused(Code::NotEmpty.to_i32(), path))
+        Err(ClientError::refused(Code::NotEmpty, path))
     }
 }
 

@@ -114,7 +114,7 @@ impl Client {
         let mut outcomes = self.transaction().create(path, data, options).commit().await?;
         match outcomes.pop() {
             Some(OpOutcome::Created(created)) => Ok(created.into()),
-            _ => Err(ClientError::refused(Code::MarshallingError.to_i32(), path)),
+            _ => Err(ClientError::refused(Code::MarshallingError, path)),
         }
     }
 
@@ -266,7 +266,7 @@ impl<'a> Transaction<'a> {
             match self.client.multi(ops).await {
                 Ok((outcomes, _zxid)) => return Ok(outcomes),
                 Err(MultiError::Refused { op, code }) => match self.parents.get(&op) {
-                    Some((parent, mode)) if code == Code::NoNode.to_i32() && retries_left > 0 => {
+                    Some((parent, mode)) if code == Code::NoNode && retries_left > 0 => {
                         retries_left -= 1;
                         self.client.ensure_absolute(parent, *mode).await?;
                     }

@@ -100,7 +100,7 @@ pub fn set<'a>(path: &'a str, data: &'a [u8], version: i32) -> MultiOp<'a> {
 
 /// Decodes the body of a reply. `path` is used in the error.
 pub fn decoded<'a, T: Record<'a>>(record: &'a [u8], path: &str) -> Result<T, ClientError> {
-    decode(record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), path))
+    decode(record).map_err(|_| ClientError::refused(Code::MarshallingError, path))
 }
 
 /// Rejects a multi that has an invalid path.
@@ -158,7 +158,7 @@ impl Client {
         loop {
             match self.request_with(request, suffix).await {
                 Ok(reply) => return Ok(Some(reply)),
-                Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => return Ok(None),
+                Err(Failure::Code(code)) if code == Code::NoNode => return Ok(None),
                 Err(Failure::Code(code)) => return Err(ClientError::refused(code, path)),
                 Err(Failure::ConnectionLoss) => attempts.after_connection_loss(self).await?,
                 Err(Failure::SessionLost) => attempts.after_session_loss(self).await?,
@@ -192,7 +192,7 @@ impl Client {
         for ((request, path), first_attempt) in requests.iter().zip(paths).zip(first_attempts) {
             let answer = match first_attempt {
                 Ok(reply) => Ok(Some(reply)),
-                Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => Ok(None),
+                Err(Failure::Code(code)) if code == Code::NoNode => Ok(None),
                 Err(Failure::Code(code)) => Err(ClientError::refused(code, path)),
                 Err(Failure::ConnectionLoss | Failure::SessionLost) => self.read_with(request, suffix, path).await,
             };
@@ -428,12 +428,12 @@ impl Client {
             }
         };
 
-        if code == Code::NodeExists.to_i32() {
+        if code == Code::NodeExists {
             return Ok(());
         }
         // Servers check the parent's ACL before they check whether the znode exists, so `NoAuth` can also mean that the
         // znode is already there.
-        if code == Code::NoAuth.to_i32() && self.is_present(path).await? {
+        if code == Code::NoAuth && self.is_present(path).await? {
             return Ok(());
         }
         Err(ClientError::refused(code, path))

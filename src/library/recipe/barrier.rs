@@ -259,7 +259,7 @@ impl DoubleBarrier {
         let (creator, ()) = Box::pin(future::try_zip(creator_below(&self.client, &self.path), check_acl)).await?;
         let created = match creator.create(&ready, &[], CreateMode::Persistent).await {
             Ok((_, stat)) => stat.czxid,
-            Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
+            Err(Failure::Code(code)) if code != Code::NodeExists => {
                 return Err(ClientError::refused(code, &ready));
             }
             Err(Failure::ConnectionLoss) => {

@@ -206,7 +206,7 @@ impl Snapshot {
             return Ok(());
         };
         let path = absolute(&self.path, below);
-        Err(ClientError::refused(Code::NoAuth.to_i32(), &path))
+        Err(ClientError::refused(Code::NoAuth, &path))
     }
 
     /// Returns the path of the cache's root.
@@ -294,7 +294,7 @@ async fn follow(
 fn publish(root: &str, batch: Batch, shared: &Shared<Contents>) -> Result<(), ClientError> {
     let is_root_denied = batch.znodes.get(SUBTREE_ROOT).is_some_and(ZnodeState::is_denied);
     if is_root_denied && !shared.read(|contents| contents.is_loaded) {
-        return Err(ClientError::refused(Code::NoAuth.to_i32(), root));
+        return Err(ClientError::refused(Code::NoAuth, root));
     }
 
     tracing::debug!(

@@ -163,7 +163,7 @@ pub async fn write(
 
         match client.multi(plan.ops).await {
             Ok(_) => return Ok(()),
-            Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
+            Err(MultiError::Refused { code, .. }) if code == Code::NoNode => {
                 let creator = creator_of_root(client, root).await?;
                 creator.ensure(parent(root), CreateMode::Persistent).await?;
             }

@@ -19,10 +19,8 @@ pub(crate) async fn try_create(
     attempts.check_limit()?;
     let client = &creator_of_root(client, path).await?;
     match client.create(path, data, CreateMode::Persistent).await {
-        Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
-            client.ensure(parent(path), CreateMode::Persistent).await
-        }
-        Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => Err(ClientError::refused(code, path)),
+        Err(Failure::Code(code)) if code == Code::NoNode => client.ensure(parent(path), CreateMode::Persistent).await,
+        Err(Failure::Code(code)) if code != Code::NodeExists => Err(ClientError::refused(code, path)),
         Err(Failure::ConnectionLoss) => attempts.count_and_wait(client).await,
         _ => Ok(()),
     }
@@ -38,7 +36,7 @@ pub(crate) async fn try_set(
 ) -> Result<(), ClientError> {
     attempts.check_limit()?;
     match client.set(path, data, version).await {
-        Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => Err(ClientError::refused(code, path)),
+        Err(Failure::Code(code)) if code != Code::BadVersion => Err(ClientError::refused(code, path)),
         Err(Failure::ConnectionLoss) => attempts.count_and_wait(client).await,
         _ => Ok(()),
     }

@@ -91,7 +91,7 @@ impl Form {
 
 /// Returns whether a write was rejected because the znode has changed, or appeared, since it was read.
 fn is_conflict(code: i32) -> bool {
-    code == Code::BadVersion.to_i32() || code == Code::NodeExists.to_i32()
+    code == Code::BadVersion || code == Code::NodeExists
 }
 
 fn is_text(data: &[u8]) -> bool {
@@ -170,7 +170,7 @@ impl Counter {
             };
             match self.once.commit(&[op]).await {
                 Ok(_) => return Ok(next),
-                Err(OnceError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
+                Err(OnceError::Refused { op: 0, code }) if code == Code::NoNode => {
                     let creator = creator_of_root(&self.client, &self.path).await?;
                     creator.ensure(parent(&self.path), CreateMode::Persistent).await?;
                 }

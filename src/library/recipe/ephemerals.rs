@@ -162,7 +162,7 @@ impl Ephemerals {
                 .map(|prefix| creator.create_op(prefix.as_str(), data, CreateMode::EphemeralSequential));
             match client.bound_to(session).multi(ops.collect()).await {
                 Ok((outcomes, czxid)) => return Ok(Some(ephemerals(created_paths(outcomes), czxid))),
-                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode => {
                     creator.ensure(dir, CreateMode::Persistent).await?;
                 }
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, dir)),
@@ -214,10 +214,10 @@ impl Ephemerals {
 
             match client.bound_to(session).multi(ops).await {
                 Ok((_outcomes, czxid)) => return Ok(Some(ephemerals(czxid))),
-                Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
+                Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode => {
                     creator.ensure(parent(path), transient_parent_mode(&creator)).await?;
                 }
-                Err(MultiError::Refused { code, .. }) if code != Code::NodeExists.to_i32() => {
+                Err(MultiError::Refused { code, .. }) if code != Code::NodeExists => {
                     return Err(ClientError::refused(code, path));
                 }
                 // The znode exists, or the outcome is unknown. Either way, it may be ours.
@@ -262,8 +262,8 @@ impl Ephemerals {
             let bound = creator.bound_to(session);
             match bound.create(path, data.as_bytes(), CreateMode::Ephemeral).await {
                 Ok((_, stat)) => return Ok(Some(ephemerals(stat.czxid))),
-                Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => return Ok(None),
-                Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
+                Err(Failure::Code(code)) if code == Code::NodeExists => return Ok(None),
+                Err(Failure::Code(code)) if code == Code::NoNode => {
                     creator.ensure(parent(path), CreateMode::Persistent).await?;
                 }
                 Err(Failure::Code(code)) => return Err(ClientError::refused(code, path)),

@@ -130,11 +130,11 @@ impl Ephemerals {
                 Err(MultiError::SessionLost) => {
                     client.connected().await?;
                 }
-                Err(MultiError::Refused { code, .. }) if code == Code::NoAuth.to_i32() => {
+                Err(MultiError::Refused { code, .. }) if code == Code::NoAuth => {
                     return Err(ClientError::refused(code, &paths[0]));
                 }
                 Err(MultiError::Refused { code, .. }) => {
-                    let are_gone = code == Code::NoNode.to_i32() || code == Code::SessionExpired.to_i32();
+                    let are_gone = code == Code::NoNode || code == Code::SessionExpired;
                     return Ok(!are_gone);
                 }
                 Ok(_) => return Ok(true),

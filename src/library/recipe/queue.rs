@@ -156,9 +156,9 @@ impl Queue {
             let ops: Vec<_> = creates.collect();
             match self.once.commit_as(&creator, &ops).await {
                 Ok(_) => return Ok(()),
-                Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => self.create_parents().await?,
+                Err(OnceError::Refused { code, .. }) if code == Code::NoNode => self.create_parents().await?,
                 // The sequence counter is behind the existing entries, as in a copy of the queue.
-                Err(OnceError::Refused { code, .. }) if code == Code::NodeExists.to_i32() && !has_caught_up => {
+                Err(OnceError::Refused { code, .. }) if code == Code::NodeExists && !has_caught_up => {
                     catch_up(&self.client, &entries).await?;
                     has_caught_up = true;
                 }
@@ -356,8 +356,8 @@ impl Item {
             let ops = vec![delete(self.claim_path()), delete(self.entry_path.as_str())];
             match self.client.bound_to(session).multi(ops).await {
                 Ok(_) => return Ok(true),
-                Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => return Ok(false),
-                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
+                Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode => return Ok(false),
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode => {
                     // Another client has deleted the entry, and only the claim is left.
                     self.taken.remove().await;
                     return Ok(false);
@@ -370,7 +370,7 @@ impl Item {
                     }
                     if claim == Ownership::Unreadable {
                         // The znode that is left may be the next consumer's claim.
-                        return Err(ClientError::refused(Code::NoAuth.to_i32(), self.claim_path()));
+                        return Err(ClientError::refused(Code::NoAuth, self.claim_path()));
                     }
                     let put_back = self.taken.remove_on_drop();
                     attempts.check_limit()?;

@@ -168,7 +168,7 @@ async fn read_gaps(client: &Client, counters: &mut [Counter]) -> Result<VecDeque
                     gaps.push_back((index, next..counter.wanted));
                 }
             }
-            Ok(None) => counter.result = Some(Err(ClientError::refused(Code::NoNode.to_i32(), &counter.parent))),
+            Ok(None) => counter.result = Some(Err(ClientError::refused(Code::NoNode, &counter.parent))),
             Err(error) => counter.result = Some(Err(error)),
         }
     }

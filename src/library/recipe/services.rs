@@ -63,11 +63,11 @@ pub async fn register(client: &Client, service: &str, instance: &Instance) -> Re
 pub async fn next_turn(client: &Client, service: &str) -> Result<u32, ClientError> {
     for _ in 0..TURN_ATTEMPTS_MAX {
         let Some(node) = client.get(service, NO_WATCH).await? else {
-            return Err(ClientError::refused(Code::NoNode.to_i32(), service));
+            return Err(ClientError::refused(Code::NoNode, service));
         };
         match client.set(service, &node.data, node.stat.version).await {
             Ok(_) => return Ok(node.stat.version.cast_unsigned()),
-            Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
+            Err(Failure::Code(code)) if code != Code::BadVersion => {
                 return Err(ClientError::refused(code, service));
             }
             // Another client was first, or the reply was lost. In the second case our write may have been applied, so
@@ -75,7 +75,7 @@ pub async fn next_turn(client: &Client, service: &str) -> Result<u32, ClientErro
             Err(_) => {}
         }
     }
-    Err(ClientError::refused(Code::BadVersion.to_i32(), service))
+    Err(ClientError::refused(Code::BadVersion, service))
 }
 
 impl ServiceListing {

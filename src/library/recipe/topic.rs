@@ -224,7 +224,7 @@ impl Topic {
             match self.once.commit_as(&creator, &ops).await {
                 Ok(Some(outcomes)) => return Ok((0..count).map(|index| offset_of(outcomes.get(index))).collect()),
                 Ok(None) => return Ok(vec![None; count]),
-                Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
+                Err(OnceError::Refused { code, .. }) if code == Code::NoNode => {
                     creator.ensure(&self.messages_path(), CreateMode::Persistent).await?;
                 }
                 // Old messages are otherwise deleted only after a publication, so a full topic would stay full.
@@ -240,7 +240,7 @@ impl Topic {
                         self.batch_len_max = count;
                     }
                 }
-                Err(OnceError::Refused { code, .. }) if code == Code::NodeExists.to_i32() && !has_caught_up => {
+                Err(OnceError::Refused { code, .. }) if code == Code::NodeExists && !has_caught_up => {
                     catch_up(&self.client, &self.messages_path()).await?;
                     has_caught_up = true;
                 }
@@ -480,7 +480,7 @@ fn batch_len(messages: &[&[u8]], path: &str) -> usize {
 
 /// Returns whether a write was refused by a hard quota or by the data limit.
 fn is_out_of_room(code: i32) -> bool {
-    code == Code::QuotaExceeded.to_i32() || code == Code::SystemError.to_i32()
+    code == Code::QuotaExceeded || code == Code::SystemError
 }
 
 /// Returns the offset of a new message, from the result of its create.

@@ -71,6 +71,19 @@ impl Code {
     }
 }
 
+impl From<Code> for i32 {
+    fn from(code: Code) -> i32 {
+        code.to_i32()
+    }
+}
+
+/// A reply may have any number, so it is kept as a number, and compared with the known codes.
+impl PartialEq<Code> for i32 {
+    fn eq(&self, code: &Code) -> bool {
+        *self == code.to_i32()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,5 +94,11 @@ mod tests {
         assert_eq!(Code::MarshallingError.to_i32(), -5);
         assert_eq!(Code::NoNode.to_i32(), -101);
         assert_eq!(Code::ThrottledOp.to_i32(), -127);
+    }
+
+    #[test]
+    fn a_number_equals_only_its_code() {
+        assert_eq!(-101, Code::NoNode);
+        assert_ne!(-101, Code::NoAuth);
     }
 }

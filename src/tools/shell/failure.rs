@@ -128,9 +128,7 @@ const HINTS: [(Code, &str); 9] = [
 ];
 
 fn lookup(code: i32, list: &[(Code, &'static str)]) -> Option<&'static str> {
-    list.iter()
-        .find(|(known, _)| known.to_i32() == code)
-        .map(|(_, text)| *text)
+    list.iter().find(|(known, _)| code == *known).map(|(_, text)| *text)
 }
 
 impl CliError {
@@ -149,7 +147,7 @@ impl CliError {
 
     /// Creates the error for a znode that does not exist. `path` is the path as the user typed it.
     pub(super) fn no_node(path: &str) -> CliError {
-        CliError::refused(Code::NoNode.to_i32(), path)
+        CliError::refused(Code::NoNode, path)
     }
 
     /// Creates the error for a command that a signal has interrupted.
@@ -169,7 +167,8 @@ impl CliError {
     }
 
     /// Creates the error for a server's error code. `path` is the path as the user typed it.
-    pub fn refused(code: i32, path: &str) -> CliError {
+    pub fn refused(code: impl Into<i32>, path: &str) -> CliError {
+        let code = code.into();
         // A closed client's error is not about any znode.
         if ClientError::refused(code, path).is_closed() {
             return CliError::client(ClientError::closed());

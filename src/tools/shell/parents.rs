@@ -76,7 +76,7 @@ pub(crate) async fn creator_of(client: &Client, path: &str) -> Result<Client, Cl
     let found = Box::pin(recipe::creator_of_parents(client, path)).await;
     found.map_err(|error| {
         if error.is(Code::NoAuth) || error.as_invalid_data().is_some() {
-            CliError::refused(Code::NoAuth.to_i32(), path).followed_by(&advice)
+            CliError::refused(Code::NoAuth, path).followed_by(&advice)
         } else {
             CliError::about(error, path)
         }

@@ -176,7 +176,7 @@ async fn check_authenticated(cli: &Cli, to: &ZnodeLocation, path: &str) -> Resul
     let identities = &cli.session_config.identities;
     let has_credentials = identities.iter().any(|(scheme, _)| &**scheme != "ip");
     if !has_credentials && is_anonymous(to).await.map_err(|error| to.map_error(error))? {
-        return Err(CliError::refused(Code::InvalidAcl.to_i32(), &to.name(path)));
+        return Err(CliError::refused(Code::InvalidAcl, &to.name(path)));
     }
     Ok(())
 }

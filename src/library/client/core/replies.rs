@@ -97,7 +97,7 @@ impl Core {
     fn update_watches(&mut self, effect: WatchEffect, path: &str, code: i32) {
         match effect {
             // `exists` sets a watch on a missing znode too. On one that exists, it sets a data watch.
-            WatchEffect::Sets(WatchKind::Exist) if code == Code::NoNode.to_i32() => {
+            WatchEffect::Sets(WatchKind::Exist) if code == Code::NoNode => {
                 self.watches.add(WatchKind::Exist, path);
             }
             _ if code != 0 => {}

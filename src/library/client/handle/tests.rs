@@ -101,8 +101,8 @@ fn a_backoff_ends_with_its_limit_a_permanent_error_or_the_client() {
     let client = with_retry_limit();
     connect(&client);
     let mut backoff = client.backoff();
-    let transient = ClientError::refused(Code::ThrottledOp.to_i32(), "/a");
-    let permanent = ClientError::refused(Code::NoAuth.to_i32(), "/a");
+    let transient = ClientError::refused(Code::ThrottledOp, "/a");
+    let permanent = ClientError::refused(Code::NoAuth, "/a");
     assert_eq!(
         poll_after(&client, 0, pin!(backoff.wait(permanent.clone()))),
         Some(Err(permanent))

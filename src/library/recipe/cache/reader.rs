@@ -272,7 +272,7 @@ impl<'a> Reader<'a> {
                     znodes.insert(path, ZnodeState::Present(znode));
                 }
                 Ok(None) => return Ok(znodes),
-                Err(ClientError::Refused { code, path }) if code == Code::NoAuth.to_i32() => {
+                Err(ClientError::Refused { code, path }) if code == Code::NoAuth => {
                     znodes.insert(relative(self.root, &path).to_owned(), ZnodeState::Denied);
                 }
                 Err(error) => return Err(error),

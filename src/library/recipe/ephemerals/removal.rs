@@ -159,7 +159,7 @@ impl Ephemerals {
             attempts.check_limit()?;
             is_left = match client.multi(vec![delete(path)]).await {
                 Ok(_) | Err(MultiError::SessionLost) => false,
-                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => false,
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode => false,
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, path)),
                 Err(MultiError::ConnectionLoss) => self.is_left(&self.client, ownership, &mut attempts).await?,
             };

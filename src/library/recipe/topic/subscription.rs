@@ -50,7 +50,7 @@ impl Subscription {
         self.version = loop {
             match self.client.set(&self.path, text.as_bytes(), self.version).await {
                 Ok(stat) => break stat.version,
-                Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
+                Err(Failure::Code(code)) if code != Code::BadVersion => {
                     return Err(ClientError::refused(code, &self.path));
                 }
                 // Our own write may have been applied, so check what changed the version.

@@ -255,7 +255,7 @@ mod tests {
         server.ok(&create_as(CreateKind::Container, "/lock", mode::CONTAINER, NO_TTL));
         server.ok(&set_acl("/a", &[READ_ONLY, OPEN], ANY_VERSION));
         let lock = create_with("/lock/l", mode::EPHEMERAL_SEQUENTIAL);
-        let is_exhausted = (0..100).any(|_| server.code(&lock) == Code::SystemError.to_i32());
+        let is_exhausted = (0..100).any(|_| server.code(&lock) == Code::SystemError);
 
         let limit_with_reserve = limit + limit / super::RESERVE_DIVISOR;
         let almost_full = limit_with_reserve - SMALL_NODE_BYTES..=limit_with_reserve;

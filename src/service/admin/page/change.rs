@@ -117,9 +117,9 @@ enum ChangeError {
 impl From<Failure> for ChangeError {
     fn from(failure: Failure) -> ChangeError {
         match failure {
-            Failure::Code(code) if code == Code::NoAuth.to_i32() => ChangeError::NoAuth,
-            Failure::Code(code) if code == Code::BadVersion.to_i32() => ChangeError::BadVersion,
-            Failure::Code(code) if code == Code::SessionClosedRequireSaslAuth.to_i32() => ChangeError::WrongScheme,
+            Failure::Code(code) if code == Code::NoAuth => ChangeError::NoAuth,
+            Failure::Code(code) if code == Code::BadVersion => ChangeError::BadVersion,
+            Failure::Code(code) if code == Code::SessionClosedRequireSaslAuth => ChangeError::WrongScheme,
             Failure::Code(code) => ChangeError::Rejected(code),
             Failure::ConnectionLoss => ChangeError::ConnectionLoss,
             Failure::SessionLost => ChangeError::SessionLost,

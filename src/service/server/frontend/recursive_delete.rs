@@ -145,7 +145,7 @@ impl<'a> KeeperWrite<'a> {
         // they begin at index 0.
         let is_delete = failed + 1 >= self.parts.len();
         let code = results[failed].header_code();
-        is_delete && (code == Code::NoNode.to_i32() || code == Code::NotEmpty.to_i32())
+        is_delete && (code == Code::NoNode || code == Code::NotEmpty)
     }
 
     fn as_prunable(&self) -> Option<Prunable<'_, 'a>> {

@@ -156,7 +156,7 @@ pub(crate) fn is_long_list(len: usize, context: &Context) -> bool {
 /// Returns whether the leader rejected a write at its limit. No other transaction has this error.
 fn is_refused_at_limit(op: &TxnOp) -> bool {
     match op {
-        TxnOp::Error(code) => *code == Code::SystemError.to_i32(),
+        TxnOp::Error(code) => *code == Code::SystemError,
         TxnOp::Multi(ops) => ops.iter().any(is_refused_at_limit),
         _ => false,
     }

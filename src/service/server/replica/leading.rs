@@ -295,7 +295,7 @@ impl Leading<'_> {
             self.metrics.time(Latency::ClosePrep, runtime::since(began));
         }
 
-        if matches!(txn.op, TxnOp::Error(code) if code == Code::QuotaExceeded.to_i32()) {
+        if matches!(txn.op, TxnOp::Error(code) if code == Code::QuotaExceeded) {
             self.metrics.over_quota(path_of(source).unwrap_or_default());
         }
         self.propose_or_append(&mut txn);

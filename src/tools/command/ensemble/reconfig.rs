@@ -142,7 +142,7 @@ async fn explain(client: &Client, change: &MembershipChange<'_>, code: i32) -> S
     // queried here, so assume two, or one if the ensemble has only one voter now.
     let voters_min = current.voters().len().min(2);
     match change.apply(&current, current.version(), voters_min) {
-        Err(invalid) if code == Code::BadArguments.to_i32() => invalid.to_string(),
+        Err(invalid) if code == Code::BadArguments => invalid.to_string(),
         _ => members::explain(code),
     }
 }

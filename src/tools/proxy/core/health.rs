@@ -279,7 +279,7 @@ impl HealthCheck {
     fn on_reply(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) -> Option<()> {
         let header: ReplyHeader = decode(frame).ok()?;
         match header.xid {
-            _ if header.err == Code::SessionClosedRequireSaslAuth.to_i32() => {
+            _ if header.err == Code::SessionClosedRequireSaslAuth => {
                 self.on_answer_without_auth(prompt_ms, now, out);
             }
             SYNC_XID => {

@@ -86,7 +86,7 @@ impl Portable {
     pub(crate) fn on_reply(&mut self, request: Request, reply: ReplyHeader) -> Option<()> {
         // A closed session has nothing to move. SESSIONMOVED means that the client has resumed the session on another
         // connection, from which a move would take it away.
-        if request.op == OpCode::CloseSession || reply.err == Code::SessionMoved.to_i32() {
+        if request.op == OpCode::CloseSession || reply.err == Code::SessionMoved {
             return None;
         }
         if request.op != OpCode::Auth {

@@ -89,7 +89,7 @@ impl Watches {
     /// Updates the table for an answered request. Returns `None` if the table cannot represent its effect.
     pub(crate) fn on_reply(&mut self, op: OpCode, body: &[u8], err: i32) -> Option<()> {
         match op {
-            OpCode::Exists if err == Code::NoNode.to_i32() => self.on_read(body, EXIST)?,
+            OpCode::Exists if err == Code::NoNode => self.on_read(body, EXIST)?,
             OpCode::SetWatches | OpCode::SetWatches2 if err != 0 => return None,
             _ if err != 0 => {}
             OpCode::Exists | OpCode::GetData => self.on_read(body, DATA)?,

@@ -151,7 +151,7 @@ async fn check_deletable(
     let mut count = 0;
     while let Some(visit) = location.next_node(&mut walk).await? {
         if extent == Extent::Znode && !visit.children.is_empty() {
-            return Err(CliError::refused(Code::NotEmpty.to_i32(), &location.name("")));
+            return Err(CliError::refused(Code::NotEmpty, &location.name("")));
         }
         on_path(&location.name(&visit.path));
         cli.progress.on_znode();

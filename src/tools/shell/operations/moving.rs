@@ -227,7 +227,7 @@ impl Original {
     fn refused_error(&self, from: &ZnodeLocation, code: i32) -> CliError {
         let is_conflict = [Code::BadVersion, Code::NotEmpty, Code::NoNode]
             .iter()
-            .any(|known| known.to_i32() == code);
+            .any(|known| code == *known);
         if is_conflict {
             self.changed_error(from)
         } else {
@@ -346,7 +346,7 @@ async fn delete_present(from: &ZnodeLocation, present: &[&Original]) -> Result<b
     while let Some((chunk, outcome)) = pipeline.advance(&mut transactions).await.map_err(CliError::client)? {
         match outcome {
             Ok(_) => {}
-            Err(WriteFailure::Refused { op, code }) if code != Code::NoNode.to_i32() => {
+            Err(WriteFailure::Refused { op, code }) if code != Code::NoNode => {
                 return Err(chunk.get(op).unwrap_or(&chunk[0]).refused_error(from, code));
             }
             Err(_) => return Ok(false),

@@ -151,7 +151,7 @@ async fn create_if_missing(creator: &Client, path: &str, text: Option<&str>) -> 
         flags: CreateMode::Persistent as i32,
     };
     match creator.request(&Request::Create(request)).await {
-        Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => Ok(()),
+        Err(Failure::Code(code)) if code == Code::NodeExists => Ok(()),
         Err(failure) => Err(CliError::failed(failure, path)),
         Ok(_) => Ok(()),
     }

@@ -325,7 +325,7 @@ impl<'r> Task<'r> {
     fn check_replaceable(&self, force: bool) -> Result<(), CliError> {
         let path = &self.path;
         if self.existing.data == ExistingData::Unreadable && !force {
-            return Err(CliError::refused(Code::NoAuth.to_i32(), path));
+            return Err(CliError::refused(Code::NoAuth, path));
         }
         if self.existing.stat.ephemeral_owner != 0 {
             return Err(

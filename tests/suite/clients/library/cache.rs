@@ -49,7 +49,7 @@ fn set_permissions(client: &Client, path: &str, allowed: i32) {
 }
 
 fn denied(path: &str) -> Result<(), ClientError> {
-    Err(ClientError::refused(Code::NoAuth.to_i32(), path))
+    Err(ClientError::refused(Code::NoAuth, path))
 }
 
 /// Passes a client's connections to a server, and imitates other servers.
@@ -202,7 +202,7 @@ fn an_unreadable_znode_is_named_and_does_not_stop_the_cache() {
     let client = connect(&server);
     block_on(client.ensure("/c/secret", CreateMode::Persistent)).unwrap();
     set_permissions(&client, "/c/secret", perms::WRITE);
-    let denied = ClientError::refused(Code::NoAuth.to_i32(), "/c/secret");
+    let denied = ClientError::refused(Code::NoAuth, "/c/secret");
 
     let error = wait_on(Cache::start(&client, "/c/secret", Depth::All)).unwrap_err();
     assert_eq!(error, denied);

@@ -51,7 +51,7 @@ fn every_operation_rejects_an_invalid_path() {
     for client in [root.chroot("/").unwrap(), root.chroot("/app").unwrap()] {
         for path in ["", "t", "/t/", "//t", "/t/../u", "/t/\0"] {
             let errors = try_every_operation(&client, path);
-            let expected = ClientError::refused(Code::BadArguments.to_i32(), path);
+            let expected = ClientError::refused(Code::BadArguments, path);
             let are_all_refused = errors.iter().all(|error| error.as_ref() == Some(&expected));
             assert!(are_all_refused, "{path:?}: {errors:?}");
 

@@ -180,7 +180,7 @@ impl<'r> Outcome<'r> {
 fn is_moved(result: &OpResult<'_>) -> bool {
     match result {
         OpResult::Multi(results) => results.iter().any(is_moved),
-        _ => result.header_code() == Code::SessionMoved.to_i32(),
+        _ => result.header_code() == Code::SessionMoved,
     }
 }
 

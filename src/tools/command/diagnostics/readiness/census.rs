@@ -98,7 +98,7 @@ impl Census {
                             walk.skip();
                         }
                     }
-                    Err(ClientError::Refused { code, path }) if code == Code::NoAuth.to_i32() => {
+                    Err(ClientError::Refused { code, path }) if code == Code::NoAuth => {
                         self.unreadable.add(&path);
                     }
                     Err(error) => return Err(error),
