@@ -9,7 +9,6 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
-use client::internal::InjectedClientBug;
 use output::{errln, outln};
 use probe::Probe;
 use sim::ensemble::ServerBug;
@@ -19,6 +18,7 @@ use sim::ensemble::overload::OverloadTrial;
 use sim::ensemble::proxied::bugs::ProxyBug;
 use sim::ensemble::proxied::trial::ProxyTrial;
 use sim::ensemble::trial::{EnsembleTrial, ServerBugTrial};
+use sim::ensemble::users::tampering::SessionBug;
 use sim::ensemble::users::trial::RecipeTrial;
 use sim::ensemble::users::{ClientBug, Recipe};
 use sim::faults::Profile;
@@ -39,11 +39,8 @@ const DETAILS: [(&str, Detail); 3] = [
 const CLIENT_BUGS: [(&str, ClientBug); 4] = [
     ("TornRead", ClientBug::TornRead),
     ("NoFencing", ClientBug::NoFencing),
-    ("RepeatsBlindly", ClientBug::Session(InjectedClientBug::RepeatsBlindly)),
-    (
-        "WatchesTheParent",
-        ClientBug::Session(InjectedClientBug::WatchesTheParent),
-    ),
+    ("RepeatsBlindly", ClientBug::Session(SessionBug::RepeatsBlindly)),
+    ("WatchesTheParent", ClientBug::Session(SessionBug::WatchesTheParent)),
 ];
 
 /// Runs seeds in the deterministic simulator. See tests/sim/README.md.

@@ -294,14 +294,7 @@ impl Client {
 
     /// Like [`request`](Client::request), and sends `suffix` after the request's record.
     pub(crate) async fn request_with(&self, request: &Request<'_>, suffix: &[u8]) -> Result<Reply, Failure> {
-        loop {
-            let answer = self.submit(request, suffix).await.wait(self).await;
-            // Only a bug that the simulator injects sends the request again.
-            let injected_bug = self.shared.lock().injected_bug;
-            if !injected_bug.is_some_and(|bug| bug.repeats(&answer)) {
-                return answer;
-            }
-        }
+        self.submit(request, suffix).await.wait(self).await
     }
 
     /// Sends a control request and waits for the reply.

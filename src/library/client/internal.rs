@@ -4,7 +4,6 @@ pub use crate::core::frames::framed;
 pub use crate::core::{Action, Core, Failure, Reply, RequestId, SessionConfig, fuzz_answers};
 pub use crate::error::describe_code;
 pub use crate::handle::{Attempts, NextChange, Renewal, check_ops};
-pub use crate::injected_bug::InjectedClientBug;
 pub use crate::kinds::{StatAndKind, reported_kind};
 pub use crate::pages::{Page, short_first_page};
 pub use crate::pipeline::{Pipeline, WriteFailure, Written};

@@ -21,7 +21,6 @@ mod core;
 mod error;
 pub mod four_letter;
 mod handle;
-mod injected_bug;
 #[doc(hidden)]
 pub mod internal;
 mod kinds;

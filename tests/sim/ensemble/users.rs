@@ -9,11 +9,12 @@
 mod cache;
 pub mod checker;
 mod claims;
+pub mod tampering;
 pub mod trial;
 pub mod user;
 pub mod workload;
 
-use client::internal::InjectedClientBug;
+use tampering::SessionBug;
 
 /// The root path of the recipes' znodes.
 pub const ROOT: &str = "/r";
@@ -67,7 +68,7 @@ impl Recipe {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientBug {
     /// A bug in the client session.
-    Session(InjectedClientBug),
+    Session(SessionBug),
     /// The protected resource accepts writes without checking their fencing token.
     NoFencing,
     /// The client takes a plain read of a subtree for a consistent snapshot.

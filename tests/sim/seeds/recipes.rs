@@ -1,7 +1,6 @@
 //! Runs a few seeds of every recipe, and checks that injected bugs are detected.
 
-use client::internal::InjectedClientBug;
-
+use sim::ensemble::users::tampering::SessionBug;
 use sim::ensemble::users::trial::RecipeTrial;
 use sim::ensemble::users::{ClientBug, Recipe};
 use sim::faults::Profile;
@@ -31,8 +30,8 @@ fn recipes_keep_their_guarantees_under_faults() {
 
 #[test]
 fn injected_bugs_are_detected() {
-    let blind_retry = ClientBug::Session(InjectedClientBug::RepeatsBlindly);
-    let wrong_watch = ClientBug::Session(InjectedClientBug::WatchesTheParent);
+    let blind_retry = ClientBug::Session(SessionBug::RepeatsBlindly);
+    let wrong_watch = ClientBug::Session(SessionBug::WatchesTheParent);
     // Each case has the recipe, the injected bug, and a seed that is known to find it.
     let cases = [
         (Recipe::Lock, blind_retry, 33),
@@ -51,19 +50,14 @@ fn injected_bugs_are_detected() {
     ];
 
     for (recipe, mistake, known_seed) in cases {
-        // A request is repeated only if its reply is lost, which frequent elections make likely.
-        let profile = if mistake == blind_retry {
-            Profile::Elections
-        } else {
-            Profile::Partitions
-        };
         let trial = RecipeTrial {
             recipe: Some(recipe),
-            profile,
+            profile: Profile::Partitions,
             bug: Some(mistake),
         };
         println!("{trial:?}");
         let found = find_bug(&trial, known_seed, 1..=SEEDS_MAX);
+        println!("{found:?}");
         assert!(
             found.is_some(),
             "{recipe:?} with {mistake:?} was not detected in {SEEDS_MAX} seeds"

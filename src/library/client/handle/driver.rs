@@ -14,7 +14,6 @@ use ids::Millis;
 use super::Client;
 use super::session::{Refusal, Task};
 use crate::core::{Action, Core};
-use crate::injected_bug::InjectedClientBug;
 use crate::transport::Tls;
 
 /// The background tasks of one client. Dropping this cancels them.
@@ -169,10 +168,5 @@ impl Client {
                 session.wakes.waiters = true;
             }
         });
-    }
-
-    /// For the simulator: injects a client bug.
-    pub fn inject_bug(&self, bug: InjectedClientBug) {
-        self.shared.lock().injected_bug = Some(bug);
     }
 }

@@ -21,7 +21,6 @@ use super::state_log::StateLog;
 use super::subjects::{Subject, Subjects};
 use crate::chroot::Chroot;
 use crate::core::{Action, Core, Event, Failure, Reply, RequestId, State};
-use crate::injected_bug::InjectedClientBug;
 use crate::transport::Tls;
 use crate::watches::Change;
 
@@ -76,7 +75,6 @@ pub(super) struct Session {
     /// The first znode that was created, not counting parents.
     pub first_created: Option<Box<str>>,
     pub random: SmallRng,
-    pub injected_bug: Option<InjectedClientBug>,
     /// Actions that the driver has not taken yet.
     pub actions: Vec<Action>,
     /// The driver's waker, while the driver sleeps.
@@ -144,7 +142,6 @@ impl Shared {
             lacks_who_am_i: false,
             first_created: None,
             random: SmallRng::seed_from_u64(seed),
-            injected_bug: None,
             actions: Vec::new(),
             sleeping_driver: None,
             spawner: None,
@@ -258,12 +255,9 @@ impl Session {
             return None;
         }
 
-        let tampered = self.injected_bug.and_then(|bug| bug.tampered(request));
-        let to_send = tampered.as_ref().unwrap_or(request);
-
         let mut out = Vec::new();
         let (caller, reply) = oneshot::channel();
-        let id = self.core.submit_with(to_send, suffix, self.now, &mut out);
+        let id = self.core.submit_with(request, suffix, self.now, &mut out);
         self.callers.insert(id, caller);
         if *request == Request::CloseSession {
             // The lease has just ended, which lock holders must notice.

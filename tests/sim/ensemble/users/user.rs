@@ -8,6 +8,7 @@ use client::connect_string::Address;
 use client::internal::{Action, Core, Servers, SessionConfig};
 use ids::Millis;
 
+use super::tampering::{SessionBug, Tamperer};
 use super::workload::{EventSink, run_workload};
 use super::{ClientBug, RecipeSetup};
 use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, node_of};
@@ -28,6 +29,9 @@ pub struct User {
     client: Client,
     tasks: Tasks<()>,
     conn: Option<StreamId>,
+    bug: Option<SessionBug>,
+    /// Injects `bug` into `conn`.
+    tamperer: Option<Tamperer>,
     sink: EventSink,
     /// When the current timer fires. Timers that were set before it are ignored.
     timer_deadline: Option<Millis>,
@@ -47,9 +51,10 @@ impl User {
         let timeout_ms = context.random().number_in(SESSION_TIMEOUT_MS) as i32;
         let config = SessionConfig::with_timeout(timeout_ms);
         let client = Client::new(servers, config, now(context), context.random().bits());
-        if let Some(ClientBug::Session(bug)) = recipes.bug {
-            client.inject_bug(bug);
-        }
+        let bug = match recipes.bug {
+            Some(ClientBug::Session(bug)) => Some(bug),
+            _ => None,
+        };
 
         let sink = EventSink::default();
         let mut tasks = Tasks::default();
@@ -59,6 +64,8 @@ impl User {
             client,
             tasks,
             conn: None,
+            bug,
+            tamperer: None,
             sink,
             timer_deadline: None,
             timer_token: 0,
@@ -72,7 +79,10 @@ impl User {
         self.client.set_time(now(context));
         match event {
             Event::Opened { conn } if self.conn == Some(conn) => self.client.with_core(Core::on_connected),
-            Event::Bytes { conn, bytes } if self.conn == Some(conn) => {
+            Event::Bytes { conn, mut bytes } if self.conn == Some(conn) => {
+                if let Some(tamperer) = &mut self.tamperer {
+                    bytes = tamperer.on_receive(&bytes);
+                }
                 self.client.with_core(|core, now, out| core.on_bytes(&bytes, now, out));
             }
             Event::Closed { conn, .. } if self.conn == Some(conn) => {
@@ -120,8 +130,12 @@ impl User {
             Action::Connect(address) => {
                 let node = node_of(&address.host).expect("all servers are nodes");
                 self.conn = Some(context.dial(node, address.port, CONNECT_TIMEOUT));
+                self.tamperer = self.bug.map(Tamperer::new);
             }
-            Action::Send(bytes) => {
+            Action::Send(mut bytes) => {
+                if let Some(tamperer) = &mut self.tamperer {
+                    bytes = tamperer.on_send(&bytes);
+                }
                 if let Some(conn) = self.conn {
                     context.send(conn, bytes);
                 }
