@@ -57,7 +57,23 @@ pub(crate) async fn catch_up(client: &Client, parent: &str) -> Result<(), Client
 /// If `parent` does not exist, the server rejects a request, or every attempt loses its connection.
 pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool, ClientError> {
     let mut results = advance_all(client, vec![(parent.to_owned(), wanted)]).await?;
-    results.pop().expect("each parent has a result")
+    match results.pop().expect("each parent has a result") {
+        Advance::Done => Ok(true),
+        Advance::TooFar => Ok(false),
+        Advance::Failed(error) => Err(error),
+    }
+}
+
+/// What has become of a counter.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum Advance {
+    /// It has at least the wanted number.
+    Done,
+    /// It is more than [`GAP_MAX`] behind.
+    TooFar,
+    /// Its znode is missing, or the server has rejected a request.
+    Failed(ClientError),
 }
 
 /// Like [`advance`], for several parents at once. Returns the result for each.
@@ -65,10 +81,7 @@ pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool,
 /// # Errors
 /// If no server responds, or every attempt loses its connection.
 #[doc(hidden)]
-pub async fn advance_all(
-    client: &Client,
-    parents: Vec<(String, i64)>,
-) -> Result<Vec<Result<bool, ClientError>>, ClientError> {
+pub async fn advance_all(client: &Client, parents: Vec<(String, i64)>) -> Result<Vec<Advance>, ClientError> {
     let mut counters: Vec<Counter> = parents.into_iter().map(Counter::new).collect();
     let mut attempts = Attempts::default();
     loop {
@@ -113,7 +126,7 @@ struct Counter {
     /// The first number and the error code of the first transaction that was rejected since the counter was read.
     refused: Option<(i64, i32)>,
     /// `None` while the counter may be behind.
-    result: Option<Result<bool, ClientError>>,
+    result: Option<Advance>,
 }
 
 /// The index of a counter, and numbers that it must skip.
@@ -130,15 +143,18 @@ impl Counter {
     }
 
     /// Returns the result for a counter that is at `next`, or `None` if it must be advanced.
-    fn conclude(&mut self, next: i64) -> Option<Result<bool, ClientError>> {
-        match self.refused.take() {
-            _ if next >= self.wanted => Some(Ok(true)),
-            _ if self.wanted - next > GAP_MAX => Some(Ok(false)),
-            // A rejection is expected if another client has advanced the counter first. If the counter is still where
-            // it was, the rejection had another cause, and a retry would fail again.
-            Some((refused_at, code)) if refused_at == next => Some(Err(ClientError::refused(code, &self.parent))),
-            _ => None,
+    fn conclude(&mut self, next: i64) -> Option<Advance> {
+        let refused = self.refused.take();
+        if next >= self.wanted {
+            return Some(Advance::Done);
         }
+        if self.wanted - next > GAP_MAX {
+            return Some(Advance::TooFar);
+        }
+        // A rejection is expected if another client has advanced the counter first. If the counter is still where it
+        // was, the rejection had another cause, and a retry would fail again.
+        let (_, code) = refused.filter(|(refused_at, _)| *refused_at == next)?;
+        Some(Advance::Failed(ClientError::refused(code, &self.parent)))
     }
 }
 
@@ -168,8 +184,8 @@ async fn read_gaps(client: &Client, counters: &mut [Counter]) -> Result<VecDeque
                     gaps.push_back((index, next..counter.wanted));
                 }
             }
-            Ok(None) => counter.result = Some(Err(ClientError::refused(Code::NoNode, &counter.parent))),
-            Err(error) => counter.result = Some(Err(error)),
+            Ok(None) => counter.result = Some(Advance::Failed(ClientError::refused(Code::NoNode, &counter.parent))),
+            Err(error) => counter.result = Some(Advance::Failed(error)),
         }
     }
     Ok(gaps)
@@ -204,7 +220,7 @@ async fn skip_gaps(
             Ok(_) => {
                 *attempts = Attempts::default();
                 if numbers.end == counter.wanted {
-                    counter.result = Some(Ok(true));
+                    counter.result = Some(Advance::Done);
                 }
             }
             Err(WriteFailure::Refused { code, .. }) => {

@@ -4,7 +4,7 @@
 //! children that still exist, so it would use numbers again, and the order of a queue or the offsets of a topic would
 //! be wrong.
 
-use recipe::sequence::{self, next_number};
+use recipe::sequence::{self, Advance, next_number};
 
 use crate::failure::CliError;
 use crate::records::ZnodeKind;
@@ -49,10 +49,9 @@ pub(super) async fn advance_all(to: &ZnodeLocation, counters: &[WantedCounter]) 
     let mut problems = Vec::new();
     for (WantedCounter { path, next, .. }, result) in behind.into_iter().zip(results) {
         let cause = match result {
-            Ok(true) => continue,
-            // The copy's counter is more than `GAP_MAX` below `next`.
-            Ok(false) => format!("the limit is {} steps", sequence::GAP_MAX),
-            Err(error) => to.map_error(error).text,
+            Advance::Done => continue,
+            Advance::TooFar => format!("the limit is {} steps", sequence::GAP_MAX),
+            Advance::Failed(error) => to.map_error(error).text,
         };
         let name = to.name(path);
         problems.push(format!(

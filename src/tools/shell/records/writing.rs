@@ -119,13 +119,16 @@ impl Batch<'_> {
         let mut indexes = Vec::new();
         let mut has_failed = false;
         for (index, task) in self.tasks.iter().enumerate() {
-            match task.progress {
-                Progress::Failed(_) => has_failed = true,
-                Progress::Started => indexes.push(index),
-                _ if has_failed => {}
-                Progress::Written if task.gap.is_empty() => {}
-                Progress::New | Progress::Written => indexes.push(index),
+            let needs_requests = match task.progress {
+                Progress::New => !has_failed,
+                Progress::Started => true,
+                Progress::Written => !has_failed && !task.gap.is_empty(),
+                Progress::Failed(_) => false,
+            };
+            if needs_requests {
+                indexes.push(index);
             }
+            has_failed |= matches!(task.progress, Progress::Failed(_));
         }
         indexes
     }
