@@ -1,7 +1,10 @@
 //! Operation codes (ZooDefs.OpCode).
 
+use strum::{FromRepr, IntoStaticStr, VariantArray};
+
 /// The type of a request or transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, FromRepr, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "camelCase", const_into_str)]
 #[repr(i32)]
 pub enum OpCode {
     /// Closes the session. Clients may send it too.
@@ -23,8 +26,10 @@ pub enum OpCode {
     /// Replaces the data.
     SetData = 5,
     /// Returns a node's ACL and Stat.
+    #[strum(serialize = "getACL")]
     GetAcl = 6,
     /// Replaces the ACL.
+    #[strum(serialize = "setACL")]
     SetAcl = 7,
     /// Returns the names of a node's children.
     GetChildren = 8,
@@ -51,6 +56,7 @@ pub enum OpCode {
     /// Deletes a container node. Internal to the server.
     DeleteContainer = 20,
     /// Creates a node that is deleted when it has not been modified within its TTL.
+    #[strum(serialize = "createTTL")]
     CreateTtl = 21,
     /// Several reads in one request.
     MultiRead = 22,
@@ -74,80 +80,11 @@ pub enum OpCode {
 
 impl OpCode {
     /// Every code, for counters and tests.
-    pub const ALL: [OpCode; 33] = [
-        OpCode::CloseSession,
-        OpCode::CreateSession,
-        OpCode::Error,
-        OpCode::Notification,
-        OpCode::Create,
-        OpCode::Delete,
-        OpCode::Exists,
-        OpCode::GetData,
-        OpCode::SetData,
-        OpCode::GetAcl,
-        OpCode::SetAcl,
-        OpCode::GetChildren,
-        OpCode::Sync,
-        OpCode::Ping,
-        OpCode::GetChildren2,
-        OpCode::Check,
-        OpCode::Multi,
-        OpCode::Create2,
-        OpCode::Reconfig,
-        OpCode::CheckWatches,
-        OpCode::RemoveWatches,
-        OpCode::CreateContainer,
-        OpCode::DeleteContainer,
-        OpCode::CreateTtl,
-        OpCode::MultiRead,
-        OpCode::Auth,
-        OpCode::SetWatches,
-        OpCode::Sasl,
-        OpCode::GetEphemerals,
-        OpCode::GetAllChildrenNumber,
-        OpCode::SetWatches2,
-        OpCode::AddWatch,
-        OpCode::WhoAmI,
-    ];
+    pub const ALL: &[OpCode] = OpCode::VARIANTS;
 
     /// Returns the operation with this number, or `None` if ZooKeeper defines none.
     pub const fn from_wire(raw: i32) -> Option<OpCode> {
-        Some(match raw {
-            -11 => OpCode::CloseSession,
-            -10 => OpCode::CreateSession,
-            -1 => OpCode::Error,
-            0 => OpCode::Notification,
-            1 => OpCode::Create,
-            2 => OpCode::Delete,
-            3 => OpCode::Exists,
-            4 => OpCode::GetData,
-            5 => OpCode::SetData,
-            6 => OpCode::GetAcl,
-            7 => OpCode::SetAcl,
-            8 => OpCode::GetChildren,
-            9 => OpCode::Sync,
-            11 => OpCode::Ping,
-            12 => OpCode::GetChildren2,
-            13 => OpCode::Check,
-            14 => OpCode::Multi,
-            15 => OpCode::Create2,
-            16 => OpCode::Reconfig,
-            17 => OpCode::CheckWatches,
-            18 => OpCode::RemoveWatches,
-            19 => OpCode::CreateContainer,
-            20 => OpCode::DeleteContainer,
-            21 => OpCode::CreateTtl,
-            22 => OpCode::MultiRead,
-            100 => OpCode::Auth,
-            101 => OpCode::SetWatches,
-            102 => OpCode::Sasl,
-            103 => OpCode::GetEphemerals,
-            104 => OpCode::GetAllChildrenNumber,
-            105 => OpCode::SetWatches2,
-            106 => OpCode::AddWatch,
-            107 => OpCode::WhoAmI,
-            _ => return None,
-        })
+        OpCode::from_repr(raw)
     }
 
     /// Returns the number used in headers and transactions.
@@ -189,41 +126,7 @@ impl OpCode {
 
     /// Returns ZooKeeper's name of the operation, as in its logs and metrics.
     pub const fn name(self) -> &'static str {
-        match self {
-            OpCode::CloseSession => "closeSession",
-            OpCode::CreateSession => "createSession",
-            OpCode::Error => "error",
-            OpCode::Notification => "notification",
-            OpCode::Create => "create",
-            OpCode::Delete => "delete",
-            OpCode::Exists => "exists",
-            OpCode::GetData => "getData",
-            OpCode::SetData => "setData",
-            OpCode::GetAcl => "getACL",
-            OpCode::SetAcl => "setACL",
-            OpCode::GetChildren => "getChildren",
-            OpCode::Sync => "sync",
-            OpCode::Ping => "ping",
-            OpCode::GetChildren2 => "getChildren2",
-            OpCode::Check => "check",
-            OpCode::Multi => "multi",
-            OpCode::Create2 => "create2",
-            OpCode::Reconfig => "reconfig",
-            OpCode::CheckWatches => "checkWatches",
-            OpCode::RemoveWatches => "removeWatches",
-            OpCode::CreateContainer => "createContainer",
-            OpCode::DeleteContainer => "deleteContainer",
-            OpCode::CreateTtl => "createTTL",
-            OpCode::MultiRead => "multiRead",
-            OpCode::Auth => "auth",
-            OpCode::SetWatches => "setWatches",
-            OpCode::Sasl => "sasl",
-            OpCode::GetEphemerals => "getEphemerals",
-            OpCode::GetAllChildrenNumber => "getAllChildrenNumber",
-            OpCode::SetWatches2 => "setWatches2",
-            OpCode::AddWatch => "addWatch",
-            OpCode::WhoAmI => "whoAmI",
-        }
+        self.into_str()
     }
 }
 
@@ -233,9 +136,15 @@ mod tests {
 
     #[test]
     fn every_code_round_trips() {
-        for code in OpCode::ALL {
+        for &code in OpCode::ALL {
             assert_eq!(OpCode::from_wire(code.to_wire()), Some(code));
         }
+    }
+
+    #[test]
+    fn names_are_those_of_zookeeper() {
+        let ops = [OpCode::GetChildren2, OpCode::GetAcl, OpCode::CreateTtl, OpCode::WhoAmI];
+        assert_eq!(ops.map(OpCode::name), ["getChildren2", "getACL", "createTTL", "whoAmI"]);
     }
 
     #[test]

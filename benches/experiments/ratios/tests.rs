@@ -80,7 +80,7 @@ fn everything_has_either_a_row_or_a_reason() {
 /// Returns the names of all commands, routes and opcodes.
 fn all_names() -> Vec<String> {
     let mut names = admin::routes("/commands");
-    names.extend(OpCode::ALL.map(|op| op.name().to_owned()));
+    names.extend(OpCode::ALL.iter().map(|op| op.name().to_owned()));
     names.extend(
         shell::operations::COMMANDS
             .iter()

@@ -1,15 +1,11 @@
 //! A channel through which ordinary threads send requests to an async task on an executor.
 //!
-//! Any thread may call [`RequestChannel::request`]. That task receives the requests with
-//! [`RequestChannel::next`] and replies. At most `QUEUE_LEN_MAX` requests are queued. The caller applies its own
-//! timeout.
+//! Any thread may call [`RequestChannel::request`]. That task receives the requests with [`RequestChannel::next`] and
+//! replies. At most `QUEUE_LEN_MAX` requests are queued, and further callers wait. The caller applies its own timeout.
 
-use std::collections::VecDeque;
 use std::fmt;
-use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
 
+use async_channel::{Receiver, Sender};
 use futures_channel::oneshot;
 
 const QUEUE_LEN_MAX: usize = 64;
@@ -25,19 +21,15 @@ pub struct QueuedRequest<Q, A> {
 
 /// A request channel with requests of type `Q` and replies of type `A`. Any thread may clone it.
 pub struct RequestChannel<Q, A> {
-    state: Arc<Mutex<State<Q, A>>>,
-}
-
-struct State<Q, A> {
-    waiting: VecDeque<QueuedRequest<Q, A>>,
-    /// Wakes the receiving task.
-    waker: Option<Waker>,
+    sender: Sender<QueuedRequest<Q, A>>,
+    receiver: Receiver<QueuedRequest<Q, A>>,
 }
 
 impl<Q, A> Clone for RequestChannel<Q, A> {
     fn clone(&self) -> RequestChannel<Q, A> {
         RequestChannel {
-            state: Arc::clone(&self.state),
+            sender: self.sender.clone(),
+            receiver: self.receiver.clone(),
         }
     }
 }
@@ -50,51 +42,51 @@ impl<Q, A> fmt::Debug for RequestChannel<Q, A> {
 
 impl<Q, A> Default for RequestChannel<Q, A> {
     fn default() -> RequestChannel<Q, A> {
-        let state = State {
-            waiting: VecDeque::new(),
-            waker: None,
-        };
-        RequestChannel {
-            state: Arc::new(Mutex::new(state)),
-        }
+        let (sender, receiver) = async_channel::bounded(QUEUE_LEN_MAX);
+        RequestChannel { sender, receiver }
     }
 }
 
 impl<Q, A> RequestChannel<Q, A> {
-    fn state(&self) -> MutexGuard<'_, State<Q, A>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sends a request and waits for the reply. Returns `None` if the server is stopping or the queue is full.
+    /// Sends a request and waits for the reply. Returns `None` if the task drops the request, as when the server stops.
     pub async fn request(&self, body: Q) -> Option<A> {
         let (reply, reply_receiver) = oneshot::channel();
-        {
-            let mut state = self.state();
-            // Drop requests whose callers have stopped waiting.
-            state.waiting.retain(|request| !request.reply.is_canceled());
-            if state.waiting.len() == QUEUE_LEN_MAX {
-                return None;
-            }
-            state.waiting.push_back(QueuedRequest { body, reply });
-            if let Some(waker) = state.waker.take() {
-                waker.wake();
-            }
-        }
+        self.sender.send(QueuedRequest { body, reply }).await.ok()?;
         reply_receiver.await.ok()
     }
 
-    /// Waits for the next request. Only one task may call this.
+    /// Waits for the next request whose caller still waits.
+    ///
+    /// # Panics
+    /// Never, because this handle keeps the channel open.
     pub async fn next(&self) -> QueuedRequest<Q, A> {
-        poll_fn(|cx| {
-            let mut state = self.state();
-            match state.waiting.pop_front() {
-                Some(request) => Poll::Ready(request),
-                None => {
-                    state.waker = Some(cx.waker().clone());
-                    Poll::Pending
-                }
+        loop {
+            let request = self.receiver.recv().await.expect("this handle has a sender");
+            if !request.reply.is_canceled() {
+                return request;
             }
-        })
-        .await
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::{block_on, poll_once, zip};
+
+    use super::*;
+
+    #[test]
+    fn abandoned_requests_neither_reach_the_task_nor_keep_out_later_ones() {
+        let channel = RequestChannel::default();
+        for _ in 0..=QUEUE_LEN_MAX {
+            assert_eq!(block_on(poll_once(channel.request("abandoned"))), None);
+        }
+
+        let echo = async {
+            let QueuedRequest { body, reply } = channel.next().await;
+            reply.send(body).unwrap();
+        };
+        let (reply, ()) = block_on(zip(channel.request("awaited"), echo));
+        assert_eq!(reply, Some("awaited"));
     }
 }

@@ -188,7 +188,7 @@ fn captured_requests_encode_to_their_own_bytes() {
 
 #[test]
 fn samples_cover_every_client_request() {
-    for op in OpCode::ALL {
+    for &op in OpCode::ALL {
         let has_sample = samples().iter().any(|sample| sample.op() == op);
         let has_decoder = Request::decode(op, &[]).is_some();
 

@@ -8,8 +8,9 @@ use std::{io, mem};
 
 /// An option of the level `IPPROTO_TCP` whose value is an `int`, with its number in `linux/tcp.h`.
 #[derive(Clone, Copy)]
+#[repr(i32)]
 pub(crate) enum TcpOption {
-    NotSentLowWater = 25,
+    NotSentLowWater = libc::TCP_NOTSENT_LOWAT,
     /// Since Linux 6.15.
     RtoMaxMs = 44,
     /// Since Linux 6.15.
@@ -25,16 +26,8 @@ pub struct Segments {
     pub retransmitted: u32,
 }
 
-/// The position of `tcpi_rtt` in `struct tcp_info`, in words of 32 bits.
-const ROUND_TRIP_WORD: usize = 17;
-/// The positions of `tcpi_total_retrans`, `tcpi_data_segs_in` and `tcpi_data_segs_out`.
-const RETRANSMITTED_WORD: usize = 25;
-const SEGMENTS_IN_WORD: usize = 38;
-const SEGMENTS_OUT_WORD: usize = 39;
-/// The position of `SK_MEMINFO_WMEM_QUEUED` in the value of `SO_MEMINFO`.
-const SEND_QUEUE_WORD: usize = 5;
-/// The number of words that are read of such a value.
-const WORDS_MAX: usize = SEGMENTS_OUT_WORD + 1;
+/// The position of the send queue's size in the value of `SO_MEMINFO`.
+const SEND_QUEUE_INDEX: usize = libc::SK_MEMINFO_WMEM_QUEUED as usize;
 
 /// Sets an option.
 ///
@@ -114,7 +107,7 @@ fn set_int(socket: BorrowedFd<'_>, level: c_int, option: c_int, value: c_int) ->
 /// # Errors
 /// If the socket is not a TCP socket.
 pub(crate) fn round_trip_us(socket: BorrowedFd<'_>) -> io::Result<u32> {
-    Ok(get_words(socket, libc::IPPROTO_TCP, libc::TCP_INFO)?[ROUND_TRIP_WORD])
+    Ok(info(socket)?.tcpi_rtt)
 }
 
 /// Returns the segments of a connection since it was established.
@@ -122,10 +115,10 @@ pub(crate) fn round_trip_us(socket: BorrowedFd<'_>) -> io::Result<u32> {
 /// # Errors
 /// If the socket is not a TCP socket.
 pub(crate) fn segments(socket: BorrowedFd<'_>) -> io::Result<Segments> {
-    let words = get_words(socket, libc::IPPROTO_TCP, libc::TCP_INFO)?;
+    let info = info(socket)?;
     Ok(Segments {
-        with_data: words[SEGMENTS_IN_WORD].wrapping_add(words[SEGMENTS_OUT_WORD]),
-        retransmitted: words[RETRANSMITTED_WORD],
+        with_data: info.tcpi_data_segs_in.wrapping_add(info.tcpi_data_segs_out),
+        retransmitted: info.tcpi_total_retrans,
     })
 }
 
@@ -134,21 +127,32 @@ pub(crate) fn segments(socket: BorrowedFd<'_>) -> io::Result<Segments> {
 /// # Errors
 /// If the kernel lacks the option.
 pub(crate) fn send_queue_bytes(socket: BorrowedFd<'_>) -> io::Result<u32> {
-    Ok(get_words(socket, libc::SOL_SOCKET, libc::SO_MEMINFO)?[SEND_QUEUE_WORD])
+    // SAFETY: the type has only integers.
+    let sizes: [u32; SEND_QUEUE_INDEX + 1] = unsafe { get(socket, libc::SOL_SOCKET, libc::SO_MEMINFO) }?;
+    Ok(sizes[SEND_QUEUE_INDEX])
 }
 
-/// Returns the start of an option's value. Words beyond its end are 0.
-fn get_words(socket: BorrowedFd<'_>, level: c_int, option: c_int) -> io::Result<[u32; WORDS_MAX]> {
-    let mut words = [0_u32; WORDS_MAX];
-    let mut len = size_of_val(&words) as libc::socklen_t;
-    let pointer = words.as_mut_ptr().cast();
+fn info(socket: BorrowedFd<'_>) -> io::Result<libc::tcp_info> {
+    // SAFETY: the type has only integers.
+    unsafe { get(socket, libc::IPPROTO_TCP, libc::TCP_INFO) }
+}
+
+/// Returns the start of an option's value. What the kernel's value lacks is 0.
+///
+/// # Safety
+/// Any bytes must be a valid `T`.
+unsafe fn get<T>(socket: BorrowedFd<'_>, level: c_int, option: c_int) -> io::Result<T> {
+    // SAFETY: the caller guarantees that zero is valid.
+    let mut value: T = unsafe { mem::zeroed() };
+    let mut len = size_of::<T>() as libc::socklen_t;
+    let pointer = (&raw mut value).cast();
     // SAFETY:
     // - `socket` is borrowed, so its descriptor stays open during the call.
-    // - `pointer` refers to `words`, which has `len` bytes. The kernel writes no more, and any bytes are valid words.
+    // - `pointer` refers to `value`, which has `len` bytes. The kernel writes no more, and any bytes are valid in it.
     // - `len` is a local that outlives the call.
     let result = unsafe { libc::getsockopt(socket.as_raw_fd(), level, option, pointer, &raw mut len) };
     if result == 0 {
-        Ok(words)
+        Ok(value)
     } else {
         Err(io::Error::last_os_error())
     }
