@@ -107,6 +107,7 @@ pub fn init(level: &str, format: Format) -> Result<(), InitError> {
         }
     };
     installed.map_err(|_| InitError::Twice)?;
+    audit::FORMAT.get_or_init(|| format);
 
     panic::set_hook(Box::new(report_panic));
     Ok(())
@@ -157,7 +158,6 @@ impl MakeWriter<'_> for LineWriters {
             level: Level::INFO,
             rename: None,
             edit: None,
-            audit_format: None,
         }
     }
 
@@ -174,7 +174,6 @@ impl MakeWriter<'_> for LineWriters {
             level: *metadata.level(),
             rename,
             edit: LineEdit::take(metadata, self.0),
-            audit_format: (module == audit::TARGET).then_some(self.0),
         }
     }
 }
@@ -184,8 +183,6 @@ struct LineWriter {
     level: Level,
     rename: Option<TargetRename>,
     edit: Option<LineEdit>,
-    /// The line's format, if it is an audit line.
-    audit_format: Option<Format>,
 }
 
 /// Replaces the module path in a formatted line with the target that users know.
@@ -204,9 +201,6 @@ impl Write for LineWriter {
             text = edit.apply(&text).into();
         }
         push(self.level, text.as_bytes());
-        if let Some(format) = self.audit_format {
-            audit::on_formatted(text.into_owned(), format);
-        }
         Ok(line.len())
     }
 

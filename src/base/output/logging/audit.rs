@@ -1,111 +1,90 @@
-//! Logs many audit events at the cost of one.
+//! Logs many audit events at the cost of one: they share the check of the filter, the time and a place in the queue.
 //!
-//! The formatter handles the first event of a series. The others get a copy of what it has put around that event's
-//! message, including the time. Every format and filter therefore applies to them as to any other line.
-//!
-//! Invariant: a line is copied only if the formatter would not have changed its message in an unknown way.
+//! The lines have the form of the other log lines, without colours. Their control characters are already escaped.
 
-use std::cell::Cell;
+use std::sync::OnceLock;
 
 use tracing::Level;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
-use super::Format;
+use super::{Format, journal};
 
 /// The target of audit lines. It is the name of ZooKeeper's audit logger, which existing log filters look for.
 pub(super) const TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 
-thread_local! {
-    /// The audit line that the formatter has last written on this thread.
-    static FORMATTED: Cell<Option<(String, Format)>> = const { Cell::new(None) };
-}
+/// The format of the log. It is not set in a program that embeds the server, and has a subscriber of its own.
+pub(super) static FORMAT: OnceLock<Format> = OnceLock::new();
 
-/// What the formatter puts around a message.
-struct Template {
-    before: String,
-    after: String,
-    format: Format,
-}
-
-/// Logs each line of `messages` as an audit event. Every `level` other than `ERROR` is logged as `INFO`.
+/// Logs each line of `messages` as an audit event. `level` is `ERROR` or `INFO`.
 pub fn log_lines(level: Level, messages: &str) {
-    let mut template: Option<Template> = None;
-    let mut copies = String::new();
+    let Some(&format) = FORMAT.get() else {
+        return emit_events(level, messages);
+    };
+    let is_enabled = match level {
+        Level::ERROR => tracing::event_enabled!(target: TARGET, Level::ERROR),
+        _ => tracing::event_enabled!(target: TARGET, Level::INFO),
+    };
+    if !is_enabled {
+        return;
+    }
+
+    let mut time = String::new();
+    SystemTime
+        .format_time(&mut Writer::new(&mut time))
+        .expect("a string accepts any text");
+    let lines = match format {
+        Format::Text if journal::is_connected() => text_lines(&format!("{level:>5} {TARGET}: "), messages),
+        Format::Text => text_lines(&format!("{time} {level:>5} {TARGET}: "), messages),
+        Format::Json => json_lines(&time, level, messages),
+    };
+    super::push(level, &lines);
+}
+
+fn emit_events(level: Level, messages: &str) {
     for message in messages.lines() {
-        if let Some(template) = &template
-            && is_plain(message)
-        {
-            template.fill(message, &mut copies);
-            continue;
-        }
-
-        push_copies(level, &mut copies);
-        if level == Level::ERROR {
-            tracing::error!(target: TARGET, "{message}");
-        } else {
-            tracing::info!(target: TARGET, "{message}");
-        }
-        // Nothing was formatted if the filter has dropped the event, or the process has another subscriber.
-        let formatted = FORMATTED.take();
-        template = formatted.and_then(|(line, format)| Template::new(&line, message, format));
-    }
-    push_copies(level, &mut copies);
-}
-
-/// Records the line that the formatter has written for an audit event.
-pub(super) fn on_formatted(line: String, format: Format) {
-    FORMATTED.set(Some((line, format)));
-}
-
-fn push_copies(level: Level, copies: &mut String) {
-    if !copies.is_empty() {
-        super::push(level, copies.as_bytes());
-        copies.clear();
-    }
-}
-
-/// Returns whether `message` has only tabs and printable ASCII.
-fn is_plain(message: &str) -> bool {
-    // Without an early exit, the loop is vectorized.
-    let is_plain = |byte| matches!(byte, b'\t' | b' '..=b'~');
-    message.bytes().fold(true, |all, byte| all & is_plain(byte))
-}
-
-impl Template {
-    /// Returns the parts of `line` around `message`, or `None` if the formatter has changed the message.
-    fn new(line: &str, message: &str, format: Format) -> Option<Template> {
-        let mut encoded = String::new();
-        push_encoded(message, format, &mut encoded);
-        let (before, after) = line.split_once(&encoded)?;
-        Some(Template {
-            before: before.to_owned(),
-            after: after.to_owned(),
-            format,
-        })
-    }
-
-    /// Appends the line for a plain `message`.
-    fn fill(&self, message: &str, lines: &mut String) {
-        lines.push_str(&self.before);
-        push_encoded(message, self.format, lines);
-        lines.push_str(&self.after);
-    }
-}
-
-/// Appends a plain `message` as the formatter would write it.
-fn push_encoded(message: &str, format: Format, out: &mut String) {
-    let mut start = 0;
-    if format == Format::Json {
-        for (at, byte) in message.bytes().enumerate() {
-            let escape = match byte {
-                b'\t' => "\\t",
-                b'"' => "\\\"",
-                b'\\' => "\\\\",
-                _ => continue,
-            };
-            out.push_str(&message[start..at]);
-            out.push_str(escape);
-            start = at + 1;
+        match level {
+            Level::ERROR => tracing::error!(target: TARGET, "{message}"),
+            _ => tracing::info!(target: TARGET, "{message}"),
         }
     }
-    out.push_str(&message[start..]);
+}
+
+fn text_lines(header: &str, messages: &str) -> Vec<u8> {
+    let mut lines = Vec::new();
+    for message in messages.lines() {
+        lines.extend_from_slice(header.as_bytes());
+        lines.extend_from_slice(message.as_bytes());
+        lines.push(b'\n');
+    }
+    lines
+}
+
+fn json_lines(time: &str, level: Level, messages: &str) -> Vec<u8> {
+    // Only the message can have characters that need an escape.
+    let before = format!(r#"{{"timestamp":"{time}","level":"{level}","message":"#);
+    let after = format!(",\"target\":\"{TARGET}\"}}\n");
+    let mut lines = Vec::new();
+    for message in messages.lines() {
+        lines.extend_from_slice(before.as_bytes());
+        serde_json::to_writer(&mut lines, message).expect("a vector accepts any string");
+        lines.extend_from_slice(after.as_bytes());
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn each_message_becomes_one_json_object() {
+        let messages = ["user=\"a\\b\"\tznode=/é", "second"];
+        let lines = String::from_utf8(json_lines("now", Level::ERROR, &messages.join("\n"))).unwrap();
+        let objects: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        let object = |message| json!({"timestamp": "now", "level": "ERROR", "message": message, "target": TARGET});
+        assert_eq!(objects, messages.map(object));
+    }
 }
