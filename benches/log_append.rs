@@ -22,6 +22,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use criterion::Criterion;
+use procfs::{CpuInfo, Current as _};
 use runtime::sleep;
 use storage::{Log, LogOptions, OsDisk, Strategy, Wait};
 
@@ -258,12 +259,9 @@ fn quantile(values: &[u64], percent: usize) -> u64 {
 
 fn print_host(dir: &Path) {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
-    let model = read("/proc/cpuinfo")
-        .lines()
-        .find_map(|line| line.strip_prefix("model name").map(str::to_owned));
+    let info = CpuInfo::current().expect("/proc is mounted");
     let cpus = thread::available_parallelism().map_or(0, |cpus| cpus.get());
-    let model = model.unwrap_or_default().replace("\t:", ",");
-    println!("host    {cpus} CPUs{model}");
+    println!("host    {cpus} CPUs, {}", info.model_name(0).unwrap_or("unknown"));
     println!("kernel  {}", read("/proc/sys/kernel/osrelease"));
     println!("load    {}", read("/proc/loadavg"));
     println!("target  {}", dir.display());

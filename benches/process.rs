@@ -1,22 +1,17 @@
 //! The memory and CPU time of a running process, and the host's idle time, from /proc.
 
+use std::io;
 use std::time::Duration;
-use std::{fs, io};
 
-/// The unit of CPU times in /proc. USER_HZ is 100 on every Linux.
-const TICK_MS: u64 = 10;
-/// The numbers of two fields in `/proc/<pid>/stat`. stime follows utime.
-const STATE_FIELD: usize = 3;
-const UTIME_FIELD: usize = 14;
-/// The index of the idle time among the words of `/proc/stat`. iowait follows it.
-const IDLE_INDEX: usize = 4;
+use procfs::process::{Process, Status};
+use procfs::{CurrentSI as _, KernelStats, ProcResult};
 
 /// Returns the resident memory in bytes.
 ///
 /// # Errors
 /// Fails if the value cannot be read from /proc.
 pub fn resident_bytes(process_id: u32) -> io::Result<u64> {
-    status_bytes(process_id, "VmRSS")
+    status_bytes(process_id, |status| status.vmrss)
 }
 
 /// Returns the most resident memory since the process started, in bytes.
@@ -24,7 +19,7 @@ pub fn resident_bytes(process_id: u32) -> io::Result<u64> {
 /// # Errors
 /// Fails if the value cannot be read from /proc.
 pub fn peak_resident_bytes(process_id: u32) -> io::Result<u64> {
-    status_bytes(process_id, "VmHWM")
+    status_bytes(process_id, |status| status.vmhwm)
 }
 
 /// Returns the resident memory that is not backed by a file, in bytes.
@@ -32,17 +27,18 @@ pub fn peak_resident_bytes(process_id: u32) -> io::Result<u64> {
 /// # Errors
 /// Fails if the value cannot be read from /proc.
 pub fn anonymous_bytes(process_id: u32) -> io::Result<u64> {
-    status_bytes(process_id, "RssAnon")
+    status_bytes(process_id, |status| status.rssanon)
 }
 
-fn status_bytes(process_id: u32, field: &str) -> io::Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    let kib = kib.ok_or_else(|| io::Error::other(format!("no {field} in the process's status")))?;
+fn status_bytes(process_id: u32, kib_in: fn(Status) -> Option<u64>) -> io::Result<u64> {
+    let kib = kib_in(read(process_id, Process::status)?);
+    let kib = kib.ok_or_else(|| io::Error::other("the process has exited"))?;
     Ok(kib << 10)
+}
+
+fn read<T>(process_id: u32, file: fn(&Process) -> ProcResult<T>) -> io::Result<T> {
+    let process = Process::new(process_id.cast_signed());
+    process.and_then(|process| file(&process)).map_err(io::Error::other)
 }
 
 /// Returns the CPU time that the process has used.
@@ -50,15 +46,9 @@ fn status_bytes(process_id: u32, field: &str) -> io::Result<u64> {
 /// # Errors
 /// Fails if the value cannot be read from /proc.
 pub fn cpu_time(process_id: u32) -> io::Result<Duration> {
-    let stat = fs::read_to_string(format!("/proc/{process_id}/stat"))?;
-    // The process name may contain any character. The state follows it.
-    let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
-    let ticks: u64 = fields
-        .skip(UTIME_FIELD - STATE_FIELD)
-        .take(2)
-        .filter_map(|field| field.parse::<u64>().ok())
-        .sum();
-    Ok(Duration::from_millis(ticks * TICK_MS))
+    let stat = read(process_id, Process::stat)?;
+    let ms = (stat.utime + stat.stime) * 1000 / procfs::ticks_per_second();
+    Ok(Duration::from_millis(ms))
 }
 
 /// Returns the time in which a mean CPU of the host has had nothing to run.
@@ -66,14 +56,7 @@ pub fn cpu_time(process_id: u32) -> io::Result<Duration> {
 /// # Errors
 /// Fails if the value cannot be read from /proc.
 pub fn host_idle_time() -> io::Result<Duration> {
-    let stat = fs::read_to_string("/proc/stat")?;
-    // The first line sums the CPUs, and each of them then has its own.
-    let cpus = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
-    let ticks: u64 = stat
-        .split_whitespace()
-        .skip(IDLE_INDEX)
-        .take(2)
-        .filter_map(|field| field.parse::<u64>().ok())
-        .sum();
-    Ok(Duration::from_millis(ticks * TICK_MS) / cpus.max(1) as u32)
+    let KernelStats { total, cpu_time, .. } = KernelStats::current().map_err(io::Error::other)?;
+    let idle = total.idle_duration() + total.iowait_duration().unwrap_or_default();
+    Ok(idle / cpu_time.len().max(1) as u32)
 }

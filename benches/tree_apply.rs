@@ -18,6 +18,7 @@ use std::{env, fmt, fs};
 
 use criterion::Criterion;
 use load::host::thread_cpu;
+use procfs::process::Process;
 use tree::watch::{Watch, WatcherId};
 
 use benches::machine::Machine;
@@ -324,12 +325,6 @@ fn format_micros(time: Duration) -> String {
 
 /// Returns this process's resident memory in bytes.
 fn resident_bytes() -> usize {
-    const PAGE_BYTES: usize = 4096;
-    let statm = fs::read_to_string("/proc/self/statm").expect("Linux has /proc/self/statm");
-    let pages: usize = statm
-        .split(' ')
-        .nth(1)
-        .and_then(|field| field.parse().ok())
-        .expect("the second field is the resident size");
-    pages * PAGE_BYTES
+    let stat = Process::myself().and_then(|process| process.stat());
+    (stat.expect("/proc is mounted").rss * procfs::page_size()) as usize
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
+use procfs::{FromRead as _, ProcessCGroup, ProcessCGroups};
 use rustix::io::Errno;
 
 const GROUPS: &str = "/proc/self/cgroup";
@@ -94,7 +95,7 @@ fn folders(groups: &str, controller: &str) -> Vec<PathBuf> {
     let mount = Path::new("/sys/fs/cgroup");
     let (root, group) = match our_group(groups, controller) {
         Some(group) => (mount.join(controller), group),
-        None => (mount.to_owned(), our_group(groups, UNIFIED).unwrap_or("/")),
+        None => (mount.to_owned(), our_group(groups, UNIFIED).unwrap_or_default()),
     };
     Path::new(group.trim_start_matches('/'))
         .ancestors()
@@ -103,12 +104,14 @@ fn folders(groups: &str, controller: &str) -> Vec<PathBuf> {
 }
 
 /// Returns this process's group for `controller` from /proc/self/cgroup.
-fn our_group<'a>(groups: &'a str, controller: &str) -> Option<&'a str> {
-    groups.lines().find_map(|line| {
-        let (_id, rest) = line.split_once(':')?;
-        let (controllers, group) = rest.split_once(':')?;
-        controllers.split(',').any(|name| name == controller).then_some(group)
-    })
+fn our_group(groups: &str, controller: &str) -> Option<String> {
+    let ProcessCGroups(groups) = ProcessCGroups::from_read(groups.as_bytes()).ok()?;
+    // The unified hierarchy lists no controllers.
+    let has_controller = |group: &ProcessCGroup| match controller {
+        UNIFIED => group.controllers.is_empty(),
+        _ => group.controllers.iter().any(|name| name == controller),
+    };
+    groups.into_iter().find(has_controller).map(|group| group.pathname)
 }
 
 /// Reads a file of the kernel. A missing file is empty.
@@ -139,10 +142,10 @@ mod tests {
     #[test]
     fn our_control_group_is_found_in_both_hierarchies() {
         let older = "9:name=systemd:/init\n3:cpuset:/sets\n2:cpuacct,cpu:/quotas/ours\n0::/\n";
-        assert_eq!(our_group(older, "cpu"), Some("/quotas/ours"));
-        assert_eq!(our_group(older, UNIFIED), Some("/"));
-        assert_eq!(our_group("0::/a.slice", "cpu"), None);
-        assert_eq!(our_group("0::/a.slice", UNIFIED), Some("/a.slice"));
+        assert_eq!(our_group(older, "cpu").as_deref(), Some("/quotas/ours"));
+        assert_eq!(our_group(older, UNIFIED).as_deref(), Some("/"));
+        assert_eq!(our_group("0::/a.slice", "cpu").as_deref(), None);
+        assert_eq!(our_group("0::/a.slice", UNIFIED).as_deref(), Some("/a.slice"));
     }
 
     #[test]

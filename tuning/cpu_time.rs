@@ -1,10 +1,11 @@
 //! Reads how long threads have run, and how long they were kept from running. All values are cumulative.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::cgroup::read_text;
+use procfs::process::Schedstat;
+use procfs::{CpuTime, CurrentSI as _, FromRead as _, KernelStats};
 
 /// A thread whose times any other thread can read.
 #[derive(Clone, Debug)]
@@ -28,6 +29,8 @@ pub struct ThreadTimes {
 pub struct HostTimes {
     /// The time for which they worked.
     pub busy: u64,
+    /// The time for which they had no work.
+    pub idle: u64,
     /// The time for which they had work, but the hypervisor did not run them.
     pub stolen: u64,
 }
@@ -42,43 +45,51 @@ impl Thread {
 
     /// Returns the thread's times, unless it has ended or the kernel does not keep them.
     pub fn times(&self) -> Option<ThreadTimes> {
-        let [running_ns, waiting_ns, runs] = numbers(&read_text(&self.schedstat))?;
+        let stat = Schedstat::from_file(&self.schedstat).ok()?;
         Some(ThreadTimes {
-            running: Duration::from_nanos(running_ns),
-            waiting: Duration::from_nanos(waiting_ns),
-            runs,
+            running: Duration::from_nanos(stat.sum_exec_runtime),
+            waiting: Duration::from_nanos(stat.run_delay),
+            runs: stat.pcount,
         })
     }
 }
 
 /// Returns the times of the host's CPUs. They are 0 if they are unknown.
 pub fn host_times() -> HostTimes {
-    parse_host_times(&read_text(Path::new("/proc/stat"))).unwrap_or_default()
+    KernelStats::current().map_or_else(|_| HostTimes::default(), |stats| HostTimes::of(&stats.total))
 }
 
-fn parse_host_times(stat: &str) -> Option<HostTimes> {
-    let [user, nice, system, _idle, _iowait, irq, softirq, stolen] = numbers(stat.strip_prefix("cpu ")?)?;
-    let busy = [user, nice, system, irq, softirq]
-        .into_iter()
-        .fold(0, u64::saturating_add);
-    Some(HostTimes { busy, stolen })
-}
+impl HostTimes {
+    /// Returns the stolen share of the time in which the CPUs had work, per mille, or `None` if they have had none.
+    pub(crate) fn stolen_permille(self) -> Option<u32> {
+        let permille = (1_000 * self.stolen).checked_div(self.busy + self.stolen)?;
+        u32::try_from(permille).ok()
+    }
 
-/// Parses the first `N` words of `text`.
-fn numbers<const N: usize>(text: &str) -> Option<[u64; N]> {
-    let words = text.split_whitespace().take(N);
-    let numbers: Option<Vec<u64>> = words.map(|word| word.parse().ok()).collect();
-    numbers?.try_into().ok()
+    fn of(time: &CpuTime) -> HostTimes {
+        // The time of guests is included in that of users.
+        let interrupts = time.irq.unwrap_or(0) + time.softirq.unwrap_or(0);
+        HostTimes {
+            busy: time.user + time.nice + time.system + interrupts,
+            idle: time.idle + time.iowait.unwrap_or(0),
+            stolen: time.steal.unwrap_or(0),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromReadSI;
+
     use super::*;
 
     #[test]
     fn steal_is_apart_from_work_and_idle_time() {
-        let stat = "cpu  100 20 3 5000 600 1 2 77 0 0\ncpu0 1 2 3 4 5 6 7 8 0 0\n";
-        assert_eq!(parse_host_times(stat), Some(HostTimes { busy: 126, stolen: 77 }));
-        assert_eq!(parse_host_times("cpu  100 20\ncpu0 1 2 3 4 5 6 7 8"), None);
+        let text = "cpu  500 100 200 9000 700 50 50 100 30 0\nctxt 1\nbtime 1\nprocesses 1\n";
+        let stats: KernelStats = FromReadSI::from_read(text.as_bytes(), procfs::current_system_info()).unwrap();
+        let times = HostTimes::of(&stats.total);
+        assert_eq!([times.busy, times.idle, times.stolen], [900, 9700, 100]);
+        assert_eq!(times.stolen_permille(), Some(100));
+        assert_eq!(HostTimes::default().stolen_permille(), None);
     }
 }

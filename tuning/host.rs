@@ -14,6 +14,7 @@ mod drivers;
 use std::fmt;
 use std::fs;
 
+use procfs::process::Process;
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -238,12 +239,8 @@ fn check_directory((directory, problem): &(Directory, Option<DirectoryProblem>))
 impl HostFacts {
     /// Reads the current state from the kernel.
     pub fn read(needs: &HostRequirements) -> HostFacts {
-        let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let status = text("/proc/self/status");
-        let seccomp_mode = status
-            .lines()
-            .find_map(|line| line.strip_prefix("Seccomp:"))
-            .unwrap_or("0");
+        let status = Process::myself().and_then(|process| process.status());
+        let disabled = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
         let directories = needs
             .directories
             .iter()
@@ -252,8 +249,8 @@ impl HostFacts {
         HostFacts {
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             io_uring_error: drivers::probe(needs),
-            io_uring_disabled: text("/proc/sys/kernel/io_uring_disabled").trim().parse().ok(),
-            seccomp: seccomp_mode.trim() != "0",
+            io_uring_disabled: disabled.trim().parse().ok(),
+            seccomp: status.is_ok_and(|status| status.seccomp.is_some_and(|mode| mode != 0)),
             memlock_bytes: getrlimit(Resource::Memlock).current,
             descriptors: getrlimit(Resource::Nofile).current,
             directories: directories.collect(),

@@ -1,6 +1,6 @@
 //! Reads the host settings that affect commits from /proc and /sys.
 //!
-//! Pure parsers turn the kernel's files into a [`Setup`], which [`crate::knobs::evaluate`] checks. Nothing is written.
+//! The result is a [`Setup`], which [`crate::knobs::evaluate`] checks. Nothing is written.
 //!
 //! Invariant: a setting that cannot be read is `None`, never a plausible default.
 //!
@@ -12,9 +12,13 @@ mod volume;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use procfs::process::Process;
+use procfs::{CpuInfo, Current as _};
+
 pub use interrupt::Interrupt;
 pub use volume::{Disk, Mount, Volume};
 
+use crate::cpu_time::host_times;
 use crate::topology::parse_cpu_list;
 
 /// The host's settings, as reported by the kernel.
@@ -91,11 +95,11 @@ impl Setup {
             isolated: read_cpus(&cpus.join("isolated")),
             governors: online.iter().filter_map(governor).collect(),
             halt_poll_ns: read_halt_poll_ns(),
-            stolen_permille: read_text("/proc/stat").and_then(|text| parse_stolen(&text)),
-            is_virtual: read_text("/proc/cpuinfo").and_then(|info| runs_under_hypervisor(&info)),
+            stolen_permille: host_times().stolen_permille(),
+            is_virtual: runs_under_hypervisor(),
             interrupts: interrupt::read(),
             huge_pages: read_text("/sys/kernel/mm/transparent_hugepage/enabled").and_then(|text| Choice::parse(&text)),
-            huge_pages_declined: read_text("/proc/self/status").is_some_and(|status| declines_huge_pages(&status)),
+            huge_pages_declined: declines_huge_pages(),
             swaps: read_text("/proc/swaps").map(|text| parse_swaps(&text)),
             clock: read_clock_source(),
             accept_queue_max: read_number("/proc/sys/net/core/somaxconn"),
@@ -137,22 +141,10 @@ fn read_clock_source() -> Option<Choice> {
     Some(Choice { chosen, offered })
 }
 
-/// Computes the stolen share from the first line of /proc/stat. Its fields are user, nice, system, idle, iowait, irq,
-/// softirq, steal, and guest time, which is already included in user.
-fn parse_stolen(text: &str) -> Option<u32> {
-    let line = text.strip_prefix("cpu ")?.lines().next()?;
-    let ticks: Vec<u64> = line.split_whitespace().flat_map(str::parse).collect();
-    let [user, nice, system, _idle, _iowait, irq, softirq, stolen, ..] = ticks[..] else {
-        return None;
-    };
-    let busy = user + nice + system + irq + softirq + stolen;
-    u32::try_from(1_000 * stolen / busy.max(1)).ok()
-}
-
-/// Whether /proc/cpuinfo has the `hypervisor` flag. Returns `None` if it has no `flags` line, which only x86 has.
-fn runs_under_hypervisor(info: &str) -> Option<bool> {
-    let flags = info.lines().find(|line| line.starts_with("flags"))?;
-    Some(flags.split_whitespace().any(|flag| flag == "hypervisor"))
+/// Returns whether the CPU has the flag `hypervisor`, or `None` if it has no flags. Only x86 has them.
+fn runs_under_hypervisor() -> Option<bool> {
+    let info = CpuInfo::current().ok()?;
+    Some(info.flags(0)?.contains(&"hypervisor"))
 }
 
 /// Returns the names in /proc/swaps, skipping the header line.
@@ -164,13 +156,10 @@ fn parse_swaps(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Whether /proc/self/status reports that huge pages are disabled for the process. Kernels before 5.0 do not report
-/// this.
-fn declines_huge_pages(status: &str) -> bool {
-    status
-        .lines()
-        .filter_map(|line| line.strip_prefix("THP_enabled:"))
-        .any(|value| value.trim() == "0")
+/// Returns whether huge pages are disabled for the process. Kernels before 5.0 do not report this.
+fn declines_huge_pages() -> bool {
+    let status = Process::myself().and_then(|process| process.status());
+    status.is_ok_and(|status| status.thp_enabled == Some(false))
 }
 
 #[cfg(test)]
@@ -210,29 +199,6 @@ mod tests {
         assert_eq!(parse_swaps(heading), [] as [&str; 0]);
         let text = format!("{heading}/dev/nvme0n1p3                          partition\t8388604\t\t0\t\t-2\n");
         assert_eq!(parse_swaps(&text), ["/dev/nvme0n1p3"]);
-    }
-
-    #[test]
-    fn a_virtual_machine_is_known_by_its_flags() {
-        let info = |flags| format!("processor\t: 0\nflags\t\t: fpu {flags}\nbugs\t\t:\n");
-        assert_eq!(runs_under_hypervisor(&info("sse2 hypervisor lahf_lm")), Some(true));
-        assert_eq!(runs_under_hypervisor(&info("sse2")), Some(false));
-        assert_eq!(runs_under_hypervisor("processor\t: 0\nFeatures\t: fp asimd\n"), None);
-    }
-
-    #[test]
-    fn stolen_time_is_a_share_of_the_busy_time() {
-        let text = "cpu  500 100 200 9000 700 50 50 100 0 0\ncpu0 500 100 200 9000 700 50 50 100 0 0\nintr 1\n";
-        assert_eq!(parse_stolen(text), Some(100), "100 of 1000 busy ticks");
-        assert_eq!(parse_stolen("cpu  0 0 0 0 0 0 0 0 0 0\n"), Some(0));
-        assert_eq!(parse_stolen("cpu  500 100 200 9000\n"), None, "before Linux 2.6.11");
-    }
-
-    #[test]
-    fn a_process_without_huge_pages_is_seen() {
-        assert!(declines_huge_pages("Name:\tringkeeper\nTHP_enabled:\t0\nThreads:\t1\n"));
-        assert!(!declines_huge_pages("Name:\tcat\nTHP_enabled:\t1\n"));
-        assert!(!declines_huge_pages("Name:\tcat\n"));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Which devices interrupt which CPUs, and how often.
 
+use procfs::{Current as _, Uptime};
+
 use super::read_text;
 use crate::topology::parse_cpu_list;
 
@@ -18,9 +20,7 @@ pub struct Interrupt {
 
 /// Returns the interrupts that average at least one per second, or `None` if they cannot be read.
 pub(super) fn read() -> Option<Vec<Interrupt>> {
-    let uptime = read_text("/proc/uptime")?;
-    let whole_seconds: u64 = uptime.split(['.', ' ']).next()?.parse().ok()?;
-    let uptime_s = whole_seconds.max(1);
+    let uptime_s = Uptime::current().ok()?.uptime_duration().as_secs().max(1);
 
     let mut interrupts = Vec::new();
     for Line { number, name, count } in parse(&read_text("/proc/interrupts")?) {

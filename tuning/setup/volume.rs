@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use procfs::process::{MountInfo, MountInfos, Process};
+
 use super::{Choice, read_text};
 
 /// A directory with its file system and disks.
@@ -52,6 +54,24 @@ impl Mount {
     pub fn has(&self, options: &[&str]) -> bool {
         self.options.iter().any(|option| options.contains(&option.as_str()))
     }
+
+    fn of(info: MountInfo) -> Mount {
+        let pairs = info.mount_options.into_iter().chain(info.super_options);
+        let as_written = |(name, value)| match value {
+            Some(value) => format!("{name}={value}"),
+            None => name,
+        };
+        let mut options: Vec<String> = pairs.map(as_written).collect();
+        // Equal mounts must compare as equal.
+        options.sort();
+        Mount {
+            point: PathBuf::from(unescaped(&info.mount_point.to_string_lossy())),
+            kind: info.fs_type,
+            source: unescaped(info.mount_source.as_deref().unwrap_or("none")),
+            device: info.majmin,
+            options,
+        }
+    }
 }
 
 impl Volume {
@@ -65,7 +85,8 @@ impl Volume {
             };
         };
 
-        let mount = read_text("/proc/self/mountinfo").and_then(|table| mount_of(&directory, &table));
+        let mounts = Process::myself().and_then(|process| process.mountinfo());
+        let mount = mounts.ok().and_then(|mounts| mount_of(&directory, mounts));
         let device = mount.as_ref().and_then(block_device);
         let journal = device.as_deref().and_then(has_journal);
         Volume {
@@ -86,35 +107,10 @@ fn has_journal(device: &Path) -> Option<bool> {
 
 /// Returns the deepest mount that contains `directory`. Of several on the same mount point, the last one hides the
 /// others.
-fn mount_of(directory: &Path, table: &str) -> Option<Mount> {
-    let above = table
-        .lines()
-        .filter_map(parse_mount)
-        .filter(|mount| directory.starts_with(&mount.point));
+fn mount_of(directory: &Path, mounts: MountInfos) -> Option<Mount> {
+    let mounts = mounts.into_iter().map(Mount::of);
+    let above = mounts.filter(|mount| directory.starts_with(&mount.point));
     above.max_by_key(|mount| mount.point.components().count())
-}
-
-/// Parses a line of /proc/self/mountinfo: fixed fields, optional fields, a dash, and three more fields.
-fn parse_mount(line: &str) -> Option<Mount> {
-    let (before, after) = line.split_once(" - ")?;
-    let before: Vec<&str> = before.split(' ').collect();
-    let after: Vec<&str> = after.splitn(3, ' ').collect();
-    let [_id, _parent, device, _root, point, mount_options, ..] = before[..] else {
-        return None;
-    };
-
-    let [kind, source, super_options] = after[..] else {
-        return None;
-    };
-
-    let options = mount_options.split(',').chain(super_options.split(','));
-    Some(Mount {
-        point: PathBuf::from(unescaped(point)),
-        kind: kind.to_owned(),
-        source: unescaped(source),
-        device: device.to_owned(),
-        options: options.map(str::to_owned).collect(),
-    })
 }
 
 /// Decodes the octal escapes that the kernel uses for spaces, tabs, newlines and backslashes.
@@ -191,6 +187,8 @@ fn controller_interrupts(disk: &Path) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromRead as _;
+
     use super::*;
 
     /// Captured on a virtual machine with a container. One path contains a space.
@@ -203,7 +201,8 @@ mod tests {
 53 28 259:4 / /srv/log rw,relatime - ext4 /dev/nvme0n1p4 rw,nobarrier";
 
     fn mount(directory: &str) -> Mount {
-        mount_of(Path::new(directory), CAPTURED).unwrap()
+        let mounts = MountInfos::from_read(CAPTURED.as_bytes()).unwrap();
+        mount_of(Path::new(directory), mounts).unwrap()
     }
 
     #[test]
@@ -212,7 +211,7 @@ mod tests {
         assert_eq!(root.kind.as_str(), "ext4");
         assert_eq!(root.source.as_str(), "/dev/vda");
         assert_eq!(root.device.as_str(), "254:0");
-        assert!(root.has(&["discard"]));
+        assert!(root.has(&["resuid=65534"]));
         assert!(root.has(&["relatime"]));
         assert!(!root.has(&["nobarrier"]));
         assert_eq!(mount("/srv/the data/version-2").kind, "tmpfs");
@@ -226,12 +225,5 @@ mod tests {
     #[test]
     fn of_two_mounts_on_one_point_the_last_is_seen() {
         assert!(mount("/srv/log").has(&["nobarrier"]));
-    }
-
-    #[test]
-    fn malformed_lines_are_skipped() {
-        for line in ["", "28 1 254:0", "28 1 254:0 / / rw -", "a - b"] {
-            assert_eq!(parse_mount(line), None, "{line:?}");
-        }
     }
 }

@@ -12,15 +12,13 @@ use std::future::poll_fn;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
-use std::{fs, io};
 
 use output::logging;
+use procfs::ProcResult;
+use procfs::process::Process;
 
 /// How long an executor may take to respond. A healthy one needs less than a hundredth of this.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The kernel reports a thread's CPU time in hundredths of a second, regardless of its timer frequency.
-const TICK_MS: u64 = 10;
 
 /// A shared handle that collects thread dumps from all executors.
 #[derive(Clone, Default)]
@@ -163,42 +161,25 @@ impl DumpEntry {
 struct ThreadStat {
     state: &'static str,
     /// The CPU on which it runs or last ran.
-    cpu: u32,
+    cpu: i32,
     /// Its total CPU time.
     busy_ms: u64,
 }
 
 impl ThreadStat {
-    fn read(thread: i32) -> io::Result<ThreadStat> {
-        let text = fs::read_to_string(format!("/proc/self/task/{thread}/stat"))?;
-        ThreadStat::parse(&text).ok_or_else(|| io::ErrorKind::InvalidData.into())
-    }
-
-    /// Parses the fields listed in proc(5). The second is the name in parentheses, which may contain any character.
-    fn parse(text: &str) -> Option<ThreadStat> {
-        // The numbers of the fields, as in proc(5).
-        const STATE: usize = 3;
-        const USER_TIME: usize = 14;
-        const SYSTEM_TIME: usize = 15;
-        const PROCESSOR: usize = 39;
-
-        let (_, after_name) = text.rsplit_once(") ")?;
-        let fields: Vec<&str> = after_name.split_whitespace().collect();
-        let field = |number: usize| fields.get(number - STATE).copied();
-
-        let user_ticks: u64 = field(USER_TIME)?.parse().ok()?;
-        let system_ticks: u64 = field(SYSTEM_TIME)?.parse().ok()?;
-        let state = match field(STATE)? {
-            "R" => "running",
-            "S" => "asleep",
-            "D" => "waiting for a disk",
-            "T" | "t" => "stopped",
+    fn read(thread: i32) -> ProcResult<ThreadStat> {
+        let stat = Process::myself()?.task_from_tid(thread)?.stat()?;
+        let state = match stat.state {
+            'R' => "running",
+            'S' => "asleep",
+            'D' => "waiting for a disk",
+            'T' | 't' => "stopped",
             _ => "ending",
         };
-        Some(ThreadStat {
+        Ok(ThreadStat {
             state,
-            cpu: field(PROCESSOR)?.parse().ok()?,
-            busy_ms: (user_ticks + system_ticks) * TICK_MS,
+            cpu: stat.processor.unwrap_or_default(),
+            busy_ms: (stat.utime + stat.stime) * 1000 / procfs::ticks_per_second(),
         })
     }
 }
@@ -212,16 +193,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thread_stat_is_parsed_whatever_the_thread_name() {
-        let line = "7 (a) b (c) D 1 2 3 4 5 6 7 8 9 10 20 30 0 0 20 0 9 0 100 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 17 5 0 0";
-        let expected = ThreadStat {
-            state: "waiting for a disk",
-            cpu: 5,
-            busy_ms: 500,
-        };
-        assert_eq!(ThreadStat::parse(line), Some(expected));
-        assert_eq!(ThreadStat::parse("7 (a) R 1"), None);
-        assert!(ThreadStat::read(rustix::thread::gettid().as_raw_pid()).is_ok());
+    fn the_calling_thread_is_running() {
+        let stat = ThreadStat::read(rustix::thread::gettid().as_raw_pid()).unwrap();
+        assert_eq!(stat.state, "running");
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Advice for errors when listening on a port.
 
-use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+
+use procfs::net::TcpState;
+use procfs::process::{FDTarget, Process, all_processes};
 
 /// Returns a sentence to append to the bind error `source`, or an empty string if there is no advice.
 pub fn advice(port: u16, source: &io::Error) -> String {
@@ -38,66 +39,28 @@ struct Owner {
 
 /// Finds the process that listens on `port`. Only root can see the sockets of other users' processes.
 fn owner(port: u16) -> Option<Owner> {
-    let mut sockets = Vec::new();
-    for path in ["/proc/net/tcp", "/proc/net/tcp6"] {
-        let table = fs::read_to_string(path).unwrap_or_default();
-        let inodes = table.lines().skip(1).filter_map(|line| listening_inode(line, port));
-        sockets.extend(inodes.map(|inode| format!("socket:[{inode}]")));
-    }
-    if sockets.is_empty() {
-        return None;
-    }
-
-    for entry in fs::read_dir("/proc").ok()?.flatten() {
-        let Ok(process) = entry.file_name().to_string_lossy().parse() else {
-            continue;
-        };
-        let proc_dir = entry.path();
-        if has_open(&proc_dir, &sockets) {
-            let name = fs::read_to_string(proc_dir.join("comm")).unwrap_or_default();
-            let name = name.trim().to_owned();
-            return Some(Owner { process, name });
-        }
-    }
-    None
-}
-
-/// Whether the process with this directory in /proc has a descriptor for one of the `sockets`.
-fn has_open(proc_dir: &Path, sockets: &[String]) -> bool {
-    let Ok(descriptors) = fs::read_dir(proc_dir.join("fd")) else {
-        return false;
-    };
-    let mut targets = descriptors
+    let entries = [procfs::net::tcp(), procfs::net::tcp6()]
+        .into_iter()
         .flatten()
-        .filter_map(|entry| fs::read_link(entry.path()).ok());
-    targets.any(|target| sockets.iter().any(|socket| target.as_os_str() == socket.as_str()))
+        .flatten();
+    let listeners = entries.filter(|entry| entry.state == TcpState::Listen && entry.local_address.port() == port);
+    let inodes: Vec<u64> = listeners.map(|entry| entry.inode).collect();
+    if inodes.is_empty() {
+        return None;
+    }
+
+    let mut processes = all_processes().ok()?.flatten();
+    let stat = processes.find(|process| has_socket(process, &inodes))?.stat().ok()?;
+    Some(Owner {
+        process: stat.pid.cast_unsigned(),
+        name: stat.comm,
+    })
 }
 
-/// Returns the inode of the socket in a line of /proc/net/tcp or tcp6, if that socket listens on `port`.
-fn listening_inode(line: &str, port: u16) -> Option<&str> {
-    /// The state TCP_LISTEN.
-    const LISTEN: &str = "0A";
-
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let [
-        _slot,
-        local,
-        _remote,
-        state,
-        _queues,
-        _timer,
-        _retransmits,
-        _uid,
-        _timeout,
-        inode,
-        ..,
-    ] = fields[..]
-    else {
-        return None;
-    };
-    let (_, local_port) = local.rsplit_once(':')?;
-    let local_port = u16::from_str_radix(local_port, 16).ok()?;
-    (local_port == port && state == LISTEN).then_some(inode)
+/// Returns whether `process` has a descriptor for a socket with one of the `inodes`.
+fn has_socket(process: &Process, inodes: &[u64]) -> bool {
+    let mut descriptors = process.fd().into_iter().flatten().flatten();
+    descriptors.any(|descriptor| matches!(descriptor.target, FDTarget::Socket(inode) if inodes.contains(&inode)))
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::{fs, io, thread};
 
+use procfs::process::Process;
 use runtime::task_limit::explain_thread;
 use security::audit;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
@@ -185,9 +186,7 @@ impl Stop {
 
 /// Returns whether the process ignores `signal`, as it does SIGHUP under nohup. Returns `None` without /proc.
 pub fn is_ignored(signal: i32) -> Option<bool> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let digits = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
-    let mask = u64::from_str_radix(digits.trim(), 16).ok()?;
+    let mask = Process::myself().ok()?.status().ok()?.sigign;
     // Bit 0 of the mask stands for signal 1.
     let bit = 1 << (signal - 1);
     Some(mask & bit != 0)

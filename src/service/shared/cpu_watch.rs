@@ -161,6 +161,7 @@ mod tests {
                     None,
                 ],
                 host: HostTimes {
+                    idle: 0,
                     busy: 2 * ticks,
                     stolen: ticks,
                 },

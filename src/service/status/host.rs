@@ -5,15 +5,12 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use nix::unistd;
+use procfs::process::Process;
+use procfs::{Current as _, Meminfo};
 use proto::VERSION_TEXT;
 
 /// The value in `envi` of a property that does not exist, as in ZooKeeper.
 const NOT_AVAILABLE: &str = "<NA>";
-
-/// Reads a file under /proc, without its trailing newline.
-fn proc_text(path: &str) -> Option<String> {
-    fs::read_to_string(path).ok().map(|text| text.trim_end().to_owned())
-}
 
 /// Returns the host's name, as the kernel knows it.
 pub fn host_name() -> String {
@@ -79,14 +76,9 @@ pub fn descriptors_max() -> i64 {
     limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX))
 }
 
-/// Returns the value of `key` in the text of /proc/meminfo, in Java's format `<n>MB`.
-fn memory_text(meminfo: &str, key: &str) -> String {
-    let value = meminfo.lines().find_map(|line| line.strip_prefix(key));
-    let kib = value.and_then(|value| value.split_whitespace().next());
-    match kib.map(str::parse::<u64>) {
-        Some(Ok(kib)) => format!("{}MB", kib / 1024),
-        _ => NOT_AVAILABLE.to_owned(),
-    }
+/// Returns an amount of memory in Java's format `<n>MB`.
+fn memory_text(bytes: Option<u64>) -> String {
+    bytes.map_or_else(|| NOT_AVAILABLE.to_owned(), |bytes| format!("{}MB", bytes >> 20))
 }
 
 /// Returns the total size of the files under `path`, including preallocated space, or 0 if it does not exist.
@@ -102,43 +94,26 @@ pub fn directory_bytes(path: &Path) -> u64 {
 
 /// Returns the name, type and value of the metrics about this process. Unavailable ones are omitted.
 pub fn process() -> Vec<(&'static str, &'static str, f64)> {
-    // The numbers of the fields in proc(5).
-    const FIRST_AFTER_NAME: usize = 3;
-    const USER_TIME: usize = 14;
-    const SYSTEM_TIME: usize = 15;
-    const START_TIME: usize = 22;
-    const VIRTUAL_BYTES: usize = 23;
-    const RESIDENT_PAGES: usize = 24;
-
-    let stat = proc_text("/proc/self/stat").unwrap_or_default();
-    // The program name, in parentheses, may contain spaces.
-    let (_, after_name) = stat.rsplit_once(')').unwrap_or_default();
-    let fields: Vec<&str> = after_name.split_whitespace().collect();
-    let field = |number: usize| fields.get(number - FIRST_AFTER_NAME)?.parse::<f64>().ok();
-    let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
+    let stat = Process::myself().and_then(|process| process.stat()).ok();
+    let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
 
     let mut metrics = Vec::new();
-    if let (Some(user), Some(system)) = (field(USER_TIME), field(SYSTEM_TIME)) {
-        metrics.push((
-            "process_cpu_seconds_total",
-            "counter",
-            (user + system) / ticks_per_second,
-        ));
-    }
-    if let (Some(start), Some(boot)) = (field(START_TIME), boot_time_seconds()) {
-        metrics.push(("process_start_time_seconds", "gauge", boot + start / ticks_per_second));
+    if let Some(stat) = &stat {
+        metrics.push(("process_cpu_seconds_total", "counter", seconds(stat.utime + stat.stime)));
+        if let Ok(boot) = procfs::boot_time_secs() {
+            let start = boot as f64 + seconds(stat.starttime);
+            metrics.push(("process_start_time_seconds", "gauge", start));
+        }
     }
     metrics.push(("process_open_fds", "gauge", open_descriptors() as f64));
     metrics.push(("process_max_fds", "gauge", descriptors_max() as f64));
-    if let Some(bytes) = field(VIRTUAL_BYTES) {
-        metrics.push(("process_virtual_memory_bytes", "gauge", bytes));
-    }
-    if let Some(pages) = field(RESIDENT_PAGES) {
-        let bytes = pages * rustix::param::page_size() as f64;
-        metrics.push(("process_resident_memory_bytes", "gauge", bytes));
+    if let Some(stat) = &stat {
+        let resident_bytes = stat.rss * procfs::page_size();
+        metrics.push(("process_virtual_memory_bytes", "gauge", stat.vsize as f64));
+        metrics.push(("process_resident_memory_bytes", "gauge", resident_bytes as f64));
     }
     if let Some(bytes) = anonymous_bytes() {
-        metrics.push(("ringkeeper_anonymous_memory_bytes", "gauge", bytes));
+        metrics.push(("ringkeeper_anonymous_memory_bytes", "gauge", bytes as f64));
     }
     let limit_bytes = tuning::cgroup::memory_bytes() as f64;
     metrics.push(("ringkeeper_memory_limit_bytes", "gauge", limit_bytes));
@@ -146,22 +121,16 @@ pub fn process() -> Vec<(&'static str, &'static str, f64)> {
 }
 
 /// Returns the resident memory that the kernel cannot reclaim, which excludes the mapped log.
-fn anonymous_bytes() -> Option<f64> {
-    let status = proc_text("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kib * 1024.0)
-}
-
-/// Returns when the host booted, in seconds since 1970.
-fn boot_time_seconds() -> Option<f64> {
-    let stat = proc_text("/proc/stat")?;
-    stat.lines().find_map(|line| line.strip_prefix("btime ")?.parse().ok())
+fn anonymous_bytes() -> Option<u64> {
+    let kib = Process::myself().ok()?.status().ok()?.rssanon?;
+    Some(kib << 10)
 }
 
 /// Returns the entries of `envi`. There is no JVM, but tools look for its entries.
 pub fn environment() -> Vec<(&'static str, String)> {
-    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let memory = Meminfo::current().ok();
+    let free_bytes = memory.as_ref().and_then(|memory| memory.mem_available);
+    let total_bytes = memory.map(|memory| memory.mem_total);
     let user = user();
     let directory = std::env::current_dir().map_or_else(|_| NOT_AVAILABLE.to_owned(), |dir| dir.display().to_string());
     vec![
@@ -180,9 +149,9 @@ pub fn environment() -> Vec<(&'static str, String)> {
         ("user.name", user.name.clone()),
         ("user.home", user.home.clone()),
         ("user.dir", directory),
-        ("os.memory.free", memory_text(&meminfo, "MemAvailable:")),
-        ("os.memory.max", memory_text(&meminfo, "MemTotal:")),
-        ("os.memory.total", memory_text(&meminfo, "MemTotal:")),
+        ("os.memory.free", memory_text(free_bytes)),
+        ("os.memory.max", memory_text(total_bytes)),
+        ("os.memory.total", memory_text(total_bytes)),
     ]
 }
 

@@ -2,11 +2,13 @@
 
 use std::path::Path;
 use std::time::Duration;
-use std::{fmt, fs, io, thread};
+use std::{fmt, io, thread};
 
 use output::terminal::escape_field;
+use procfs::{CpuInfo, Current as _, LoadAverage};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
+use tuning::cpu_time;
 use tuning::probe::{self, Percentiles, SYNC_BYTES};
 
 use crate::percentile::MARK;
@@ -43,11 +45,8 @@ impl Host {
     /// # Errors
     /// If a system call fails.
     pub fn read(directory: Option<&Path>, interval: Duration) -> io::Result<Host> {
-        let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let cpu = info
-            .lines()
-            .find_map(|line| line.strip_prefix("model name"))
-            .unwrap_or("unknown");
+        let info = CpuInfo::current().ok();
+        let cpu = info.as_ref().and_then(|info| info.model_name(0)).unwrap_or("unknown");
         let cpus = thread::available_parallelism()?.get();
         let load_average = load_average().unwrap_or_else(|_| "unknown".to_owned());
 
@@ -58,7 +57,7 @@ impl Host {
             None => None,
         };
         Ok(Host {
-            cpu: cpu.trim_start_matches([' ', '\t', ':']).to_owned(),
+            cpu: cpu.to_owned(),
             cpus,
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             load_average,
@@ -100,14 +99,10 @@ pub struct StealTimer {
 impl StealTimer {
     /// Starts measuring. Without `/proc/stat`, the result is 0.
     pub fn start() -> StealTimer {
-        let text = fs::read_to_string("/proc/stat").unwrap_or_default();
-        // The first line sums all CPUs. Steal is its eighth number, and the later ones repeat parts of the first two.
-        const STEAL_INDEX: usize = 7;
-        let numbers = text.split_whitespace().skip(1).take(STEAL_INDEX + 1);
-        let ticks = numbers.map(|ticks| ticks.parse().unwrap_or(0));
+        let times = cpu_time::host_times();
         StealTimer {
-            stolen_ticks: ticks.clone().nth(STEAL_INDEX).unwrap_or(0),
-            total_ticks: ticks.sum(),
+            stolen_ticks: times.stolen,
+            total_ticks: times.busy + times.idle + times.stolen,
         }
     }
 
@@ -137,8 +132,8 @@ pub fn thread_cpu() -> Duration {
 /// # Errors
 /// If `/proc/loadavg` cannot be read.
 pub fn load_average() -> io::Result<String> {
-    let text = fs::read_to_string("/proc/loadavg")?;
-    Ok(text.split(' ').next().unwrap_or_default().to_owned())
+    let load = LoadAverage::current().map_err(io::Error::other)?;
+    Ok(format!("{:.2}", load.one))
 }
 
 impl fmt::Display for Host {

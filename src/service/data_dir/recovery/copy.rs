@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use config::{Config, Membership};
+use procfs::LockType;
 use storage::Disk;
 use storage::lock::LOCK_NAME;
 use tree::tree::{CONFIG, Tree};
@@ -61,13 +62,10 @@ pub(crate) fn is_in_use(data_dir: &Path) -> bool {
         return false;
     };
 
-    // A line is `1: FLOCK  ADVISORY  WRITE <pid> <major>:<minor>:<inode> 0 EOF`.
-    let holder = format!(" {} ", pid.trim());
-    let inode = format!(":{} ", metadata.ino());
-    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
-    locks
-        .lines()
-        .any(|line| line.contains("FLOCK") && line.contains(&holder) && line.contains(&inode))
+    let holder = pid.trim().parse().ok();
+    let locks = procfs::locks().unwrap_or_default();
+    let mut on_file = locks.iter().filter(|lock| lock.inode == metadata.ino());
+    holder.is_some() && on_file.any(|lock| lock.lock_type == LockType::FLock && lock.pid == holder)
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::{fmt, fs, io};
 
+use procfs::process::all_processes;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, wait};
 
@@ -23,31 +24,18 @@ pub(crate) struct Process {
 impl Process {
     /// Reads a process's entry. Returns `None` if the process has exited.
     pub(crate) fn read(pid: Pid) -> Option<Process> {
-        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        Process::parse(pid, &String::from_utf8_lossy(&stat))
+        Process::of(&procfs::process::Process::new(pid.as_raw_pid()).ok()?)
     }
 
-    fn parse(pid: Pid, stat: &str) -> Option<Process> {
-        // The name may contain any character, including parentheses.
-        let (_, after_pid) = stat.split_once('(')?;
-        let (name, fields) = after_pid.rsplit_once(") ")?;
-        let fields: Vec<&str> = fields.split(' ').collect();
-        let [_state, parent, group, _session, terminal, ..] = fields[..] else {
-            return None;
-        };
-        let parent: i32 = parent.parse().ok()?;
-        let group: i32 = group.parse().ok()?;
-        let terminal: i32 = terminal.parse().ok()?;
-
-        // A process that is being removed has the group -1. Map negative ids to 0, for which `from_raw` returns `None`.
-        let parent = Pid::from_raw(parent.max(0));
-        let group = Pid::from_raw(group.max(0));
+    fn of(entry: &procfs::process::Process) -> Option<Process> {
+        let stat = entry.stat().ok()?;
         Some(Process {
-            pid,
-            name: name.to_owned(),
-            parent,
-            group,
-            has_terminal: terminal != 0,
+            pid: Pid::from_raw(entry.pid)?,
+            name: stat.comm,
+            // A process that is being removed has the group -1. For 0, `from_raw` returns `None`.
+            parent: Pid::from_raw(stat.ppid.max(0)),
+            group: Pid::from_raw(stat.pgrp.max(0)),
+            has_terminal: stat.tty_nr != 0,
         })
     }
 
@@ -89,10 +77,10 @@ pub(crate) fn descendants(spared: &[Pid]) -> Vec<Process> {
 /// Like [`descendants`], for another process.
 pub(crate) fn descendants_of(ancestor: Pid, spared: &[Pid]) -> Vec<Process> {
     // Entries that cannot be read are skipped, because processes may exit during the scan.
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
+    let entries = all_processes().into_iter().flatten().flatten();
+    let processes = entries.filter_map(|entry| Process::of(&entry));
     let mut children: HashMap<Option<Pid>, Vec<Process>> = HashMap::new();
-    for process in pids.filter(|pid| !spared.contains(pid)).filter_map(Process::read) {
+    for process in processes.filter(|process| !spared.contains(&process.pid)) {
         children.entry(process.parent).or_default().push(process);
     }
 
@@ -113,19 +101,5 @@ pub(crate) fn reap(mut on_ended: impl FnMut(Pid, WaitStatus)) -> bool {
             Ok(Some((pid, status))) => on_ended(pid, status),
             result => return !matches!(result, Err(Errno::CHILD)),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_with_parentheses_does_not_confuse_the_parser() {
-        // The name `a) S 1 (b` is followed by the state, parent 7, group 8, the session and the terminal.
-        let process = Process::parse(getpid(), "9 (a) S 1 (b) S 7 8 6 34816 8 0").unwrap();
-        assert_eq!(process.parent, Pid::from_raw(7));
-        assert_eq!(process.group, Pid::from_raw(8));
-        assert!(process.has_terminal);
     }
 }
