@@ -166,8 +166,9 @@ fn is_locked(path: &Path) -> bool {
     }
 }
 
-/// Waits for direct writes that hold no lock, such as those of version 0.2.0. ext4 and XFS complete all direct I/O on a
-/// file before they allocate space in it. The first byte is already allocated, so the file's contents do not change.
+/// Waits for direct writes whose lock cannot be found, as when the segments were moved to another directory. ext4 and
+/// XFS complete all direct I/O on a file before they allocate space in it. The first byte is already allocated, so the
+/// file's contents do not change.
 fn wait_for_direct_io(path: &Path) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let modified = file.metadata()?.modified()?;

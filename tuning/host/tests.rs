@@ -259,7 +259,7 @@ fn descriptors_are_compared_with_the_connections_allowed() {
         "open files are limited to 1024, enough for 864 connections; 10160 are needed for 10000 connections"
     );
 
-    // The units that releases up to 0.3.0 have generated set this limit.
+    // The server also runs without the descriptors for the files that it holds.
     let host = HostFacts {
         descriptors: Some(10_080),
         ..suitable_host()

@@ -58,8 +58,7 @@ pub async fn apply_edits(
 
     // A list's version is the zxid of the reconfiguration that created it, and no transaction has zxid counter 0. A
     // stored list with counter 0 therefore came from an earlier configuration file. Drop that list and use the current
-    // file: an older release, which does not record edits, may have run in the meantime, so an edit could go
-    // undetected.
+    // file: an edit would go undetected if the record is missing, as after a start on a full disk.
     let tree_lacks_list = in_tree.as_ref().is_none_or(|list| list.version() == 0);
     if tree_lacks_list {
         committed.take_if(|list| Zxid::from_u64(list.version()).counter() == 0);

@@ -249,7 +249,7 @@ impl AdminClient {
         Ok(challenge.map(|_| connection))
     }
 
-    /// Requests a challenge. ZooKeeper and Ringkeeper 0.5.0 have none.
+    /// Requests a challenge. ZooKeeper has none.
     async fn fetch_challenge(&self, connection: &mut Connection) -> Result<Option<Challenge>, ConnectionError> {
         let request = self.with_headers(Request::get(CHALLENGE_PATH));
         let response = connection.send(request, Bytes::new()).await?;

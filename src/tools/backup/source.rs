@@ -57,8 +57,8 @@ pub enum SourceError {
     NoLog,
     /// The server does not provide its older snapshots.
     #[error(
-        "the server does not provide its past states, which --since needs: it runs ZooKeeper, or Ringkeeper 0.4.0 or \
-         earlier. Copy its data directories now, before it purges them. Then upgrade it, or select another member"
+        "the server does not provide its past states, which --since needs: it runs ZooKeeper. Copy its data \
+         directories now, before it purges them, or select another member"
     )]
     NoPastStates,
     /// A past state, or the log after it, could not be fetched.

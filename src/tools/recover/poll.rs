@@ -117,8 +117,6 @@ struct Voter {
     /// The election round of the next query. It is 0 until the voter has reported its own round.
     round: i64,
     answer: Option<Answer>,
-    /// Its abstention before the second query. That is its answer if it gives no other, as up to version 0.5.0.
-    abstention: Option<Notification>,
     /// The number of consecutive connection attempts that found it unreachable.
     unreachable_dials: usize,
     /// Why its last connection was closed or could not be established.
@@ -241,9 +239,6 @@ impl<'l> VoterPoll<'l> {
         if let Some(answer) = &voter.answer {
             return answer.clone();
         }
-        if let Some(abstention) = &voter.abstention {
-            return Ok(abstention.clone());
-        }
         let cause = voter.close_reason.as_deref().unwrap_or("timed out");
         Err(Report::Unresponsive(cause.into()))
     }
@@ -298,7 +293,6 @@ impl<'l> VoterPoll<'l> {
             let next_round = notification.round.saturating_add(1);
             voter.round = next_round.max(1);
             voter.answer = None;
-            voter.abstention = Some(notification).filter(has_no_data);
             self.ask(from);
         }
     }

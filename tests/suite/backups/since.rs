@@ -331,7 +331,6 @@ fn a_damaged_past_state_fails_the_backup_and_leaves_no_timeline() {
     backup_since("1h", admin, &backups).expect_success("an earlier start");
 }
 
-/// Ringkeeper 0.4.0 lacks the same route.
 #[test]
 #[ignore = "needs other programs"]
 fn a_server_that_provides_no_past_states_is_reported() {

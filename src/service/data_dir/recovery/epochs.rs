@@ -6,8 +6,8 @@
 //!                17 origin u8 (1 founder, 2 tentative, 3 decided)    18 ensemble id u64
 //! ```
 //!
-//! Numbers are little-endian. Format 1 ends before the origin. It is written as long as there is no origin, so that
-//! versions that only know format 1 can still read it.
+//! Numbers are little-endian. Format 1 ends before the origin. It is written as long as there is no origin, for which
+//! format 2 has no code.
 
 use std::io;
 

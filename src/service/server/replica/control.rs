@@ -27,7 +27,7 @@ use super::requests::Requests;
 use super::sessions::local::is_created_by;
 use crate::mailbox::messages::{ControlCall, ToFrontend};
 use postponed::Postponed;
-use refusal::{Program, Refusal};
+use refusal::Refusal;
 use transfer::PendingTransfer;
 
 /// How long a member waits for another member's reply, in ms.
@@ -373,9 +373,9 @@ fn relay(member: &mut Member, envelope: &ControlEnvelope) -> Result<(), Refusal>
     let leader = leader_id(member)?;
     let id = envelope.to.cast_unsigned();
     let learner = member.peer().handlers().find(|(_, learner)| learner.sid.to_u64() == id);
-    let (link, is_ringkeeper) = match (member.leader_link(), learner) {
-        (Some(link), _) => (link, member.is_leader_ringkeeper),
-        (None, Some((link, learner))) if learner.is_serving() => (link, learner.is_ringkeeper),
+    let link = match (member.leader_link(), learner) {
+        (Some(link), _) => link,
+        (None, Some((link, learner))) if learner.is_serving() => link,
         (None, Some(_)) => return Err(Refusal::MemberCatchingUp { member: id }),
         (None, None) => return Err(Refusal::MemberDown { member: id }),
     };
@@ -385,17 +385,12 @@ fn relay(member: &mut Member, envelope: &ControlEnvelope) -> Result<(), Refusal>
         return Ok(());
     }
 
-    let program = if is_ringkeeper {
-        Program::OlderRingkeeper
-    } else {
-        Program::ZooKeeper
-    };
     if leader == wire_id(member.me()) {
-        Err(Refusal::UnsupportedByMember { member: id, program })
+        Err(Refusal::UnsupportedByMember { member: id })
     } else if leader == envelope.to {
-        Err(Refusal::UnsupportedByLeader { member: id, program })
+        Err(Refusal::UnsupportedByLeader { member: id })
     } else {
-        Err(Refusal::LeaderCannotRelay { member: id, program })
+        Err(Refusal::LeaderCannotRelay { member: id })
     }
 }
 

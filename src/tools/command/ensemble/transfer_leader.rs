@@ -113,8 +113,8 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
     Ok((own_id, control::send(client, &request).await?))
 }
 
-/// Creates the request. It lists the candidates that are draining or cannot be asked, because a member that runs an
-/// earlier release does not report a drain to its leader.
+/// Creates the request. It lists the candidates that are draining or cannot be asked, because the leader learns only
+/// a moment later that a drain has begun or ended.
 async fn build_request(arguments: &Arguments, client: &Client) -> Result<ControlRequest, ControlError> {
     let current = members::current(client).await?;
     let mut draining = Vec::new();

@@ -76,8 +76,7 @@ fn a_write_of_the_killed_process_cannot_overwrite_acknowledged_data() {
     assert_acknowledged_write_survives(|_| {});
 }
 
-/// Version 0.2.0 locks no segments. To imitate a killed process of that version, the test moves the segments into a
-/// new directory of the same name, which hides the killed process's lock from the next process.
+/// Moving the segments into a new directory hides the killed process's lock from the next process.
 #[test]
 #[ignore = "needs root"]
 fn a_write_without_a_lock_cannot_overwrite_acknowledged_data() {

@@ -24,12 +24,12 @@ pub(crate) enum Refusal {
     MemberCatchingUp { member: u64 },
     #[error("member {member} is down")]
     MemberDown { member: u64 },
-    #[error("member {member} runs {program}, which does not support this request")]
-    UnsupportedByMember { member: u64, program: Program },
-    #[error("the leader, member {member}, runs {program}, which does not support this request")]
-    UnsupportedByLeader { member: u64, program: Program },
-    #[error("the leader runs {program}, which cannot relay this request; pass member {member} with --server")]
-    LeaderCannotRelay { member: u64, program: Program },
+    #[error("member {member} runs ZooKeeper, which does not support this request")]
+    UnsupportedByMember { member: u64 },
+    #[error("the leader, member {member}, runs ZooKeeper, which does not support this request")]
+    UnsupportedByLeader { member: u64 },
+    #[error("the leader runs ZooKeeper, which cannot relay this request; pass member {member} with --server")]
+    LeaderCannotRelay { member: u64 },
 
     // A session cannot be closed.
     #[error("there is no such session; it may have expired")]
@@ -65,13 +65,6 @@ pub(crate) enum Refusal {
     },
 }
 
-/// What a member without support for control requests runs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Program {
-    OlderRingkeeper,
-    ZooKeeper,
-}
-
 /// A member that cannot take over as leader.
 #[derive(Debug, thiserror::Error)]
 #[error("member {member} {obstacle}")]
@@ -101,15 +94,6 @@ pub(crate) enum Obstacle {
     Unreachable { voter: i64 },
     #[error("did not report whether it is draining; try again")]
     Unchecked,
-}
-
-impl fmt::Display for Program {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Program::OlderRingkeeper => "an older version of Ringkeeper",
-            Program::ZooKeeper => "ZooKeeper",
-        })
-    }
 }
 
 /// Lists the members' obstacles in alphabetical order.
