@@ -50,6 +50,10 @@ pub enum DirectedRun {
     LastPings,
     /// The leader stalls for longer than a session timeout, while clients only ping.
     StalledLeader,
+    /// A leader promises several epochs that no follower learns, and returns after another has begun the first of them.
+    LonePromises,
+    /// Clients list a wide znode while their large replies use up the server's memory.
+    ListsWithoutMemory,
 }
 
 impl DirectedRun {
@@ -72,7 +76,11 @@ impl DirectedRun {
     /// Returns the directed runs of a profile, each with its percentage of the seeds that suit it.
     fn shares(profile: Profile) -> &'static [(DirectedRun, usize)] {
         match profile {
-            Profile::Calm => &[(Self::SameServer, 8), (Self::LastPings, 6)],
+            Profile::Calm => &[
+                (Self::SameServer, 8),
+                (Self::LastPings, 6),
+                (Self::ListsWithoutMemory, 6),
+            ],
             Profile::Clocks => &[(Self::SameServer, 8), (Self::StalledLeader, 12)],
             Profile::Crashes => &[
                 (Self::LostSegments, 10),
@@ -86,7 +94,12 @@ impl DirectedRun {
                 (Self::BusyHealing, 10),
                 (Self::IdleHealing, 10),
             ],
-            Profile::Elections | Profile::Chaos => &[(Self::InterruptedTruncations, 10), (Self::InterruptedJoins, 8)],
+            Profile::Elections => &[
+                (Self::InterruptedTruncations, 10),
+                (Self::InterruptedJoins, 8),
+                (Self::LonePromises, 15),
+            ],
+            Profile::Chaos => &[(Self::InterruptedTruncations, 10), (Self::InterruptedJoins, 8)],
             Profile::Failovers => &[(Self::DistantMember, 10)],
             Profile::Members => &[(Self::JoinerAhead, 35)],
             Profile::Partitions => &[(Self::LostAcknowledgements, 30), (Self::ClosedWhileMoving, 20)],
@@ -103,11 +116,16 @@ impl DirectedRun {
     fn suits(self, params: &RunParams) -> bool {
         let voters = params.setup.servers - params.observers - params.joiners;
         match self {
-            Self::SameServer | Self::DistantMember | Self::FailedFirstSyncs | Self::LastPings => true,
+            Self::SameServer
+            | Self::DistantMember
+            | Self::FailedFirstSyncs
+            | Self::LastPings
+            | Self::ListsWithoutMemory => true,
             Self::LostSegments | Self::InterruptedTruncations | Self::StalledLeader => voters >= 3,
             Self::InterruptedJoins | Self::BusyHealing | Self::IdleHealing => can_spare_voter(params),
             Self::JoinerAhead => voters == 3 && params.joiners > 0,
             Self::LostAcknowledgements => voters == 3,
+            Self::LonePromises => voters == 3 && params.setup.servers == 3,
             Self::ClosedWhileMoving => voters > 3,
         }
     }
@@ -165,6 +183,12 @@ impl DirectedRun {
                 workload.eager_percent = 0;
                 workload.reconnect_percent = 25;
                 workload.late_close_percent = 30;
+            }
+            DirectedRun::LonePromises => workload.eager_percent = 0,
+            DirectedRun::ListsWithoutMemory => {
+                // The memory for replies shrinks with the slices.
+                deployment.limits.slice_halvings = 9;
+                workload.read_large_replies();
             }
             DirectedRun::SameServer => return_to_same_server(setup),
             DirectedRun::ClosedWhileMoving => close_moving_sessions(setup),

@@ -365,6 +365,15 @@ impl Workload {
         self.acl_percent = 0;
     }
 
+    /// Makes clients read large values, and the long list of the root's children.
+    pub fn read_large_replies(&mut self) {
+        self.fill_log();
+        self.flat_paths = 30;
+        self.request_weights[Kind::Create as usize] = 4;
+        self.request_weights[Kind::Read as usize] = 12;
+        self.request_weights[Kind::List as usize] = 8;
+    }
+
     /// Adjusts the workload to `focus`, and makes its requests frequent.
     pub fn concentrate(&mut self, focus: Focus, random: &mut Random) {
         self.focuses.push(focus);

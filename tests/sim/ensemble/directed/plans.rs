@@ -32,6 +32,8 @@ const INTERRUPTIONS: u64 = 3;
 pub(crate) fn draw(run: DirectedRun, random: &mut Random, params: &RunParams) -> FaultPlan {
     let plan = match run {
         DirectedRun::SameServer => FaultPlan::new(Vec::new(), WARM_UP + 3 * ROUND),
+        DirectedRun::ListsWithoutMemory => FaultPlan::new(Vec::new(), WARM_UP + ROUND),
+        DirectedRun::LonePromises => lose_promises(params),
         DirectedRun::InterruptedJoins => interrupt_joins(random, params),
         DirectedRun::BusyHealing => damage_busy_log(random, params),
         DirectedRun::FailedFirstSyncs => fail_first_syncs(random, params),
@@ -175,6 +177,30 @@ fn damage_idle_server(random: &mut Random, params: &RunParams) -> FaultPlan {
     let damage = Damage::draw_scrubbable(random);
     let damaged_at = LULL.start + WARM_UP;
     plan.add(damaged_at, damaged_at + 1, Fault::Damage { node, damage });
+    plan
+}
+
+/// Plans that the last server is elected again and again, while the others lose power before they promise its epochs.
+/// They then elect a leader without it.
+fn lose_promises(params: &RunParams) -> FaultPlan {
+    const TERM: Micros = ROUND / 2;
+
+    let leader = params.setup.servers - 1;
+    let lone_until = WARM_UP + TERM * (1 + INTERRUPTIONS);
+    let mut plan = FaultPlan::new(Vec::new(), lone_until + ROUND);
+    for node in 0..leader {
+        plan.add(WARM_UP, WARM_UP + TERM, Fault::crash(node, Crash::Power));
+        for term in 1..=INTERRUPTIONS {
+            let begin = WARM_UP + term * TERM;
+            let crash = Fault::Crash {
+                node,
+                how: Crash::Power,
+                when: CrashPoint::Aimed(0),
+            };
+            plan.add(begin + 1, begin + TERM, crash);
+        }
+    }
+    plan.add(lone_until - 1, lone_until + ROUND, Fault::crash(leader, Crash::Process));
     plan
 }
 
