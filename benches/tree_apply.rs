@@ -14,7 +14,7 @@
 use std::hint::black_box;
 use std::process::Command;
 use std::time::Duration;
-use std::{env, fmt, fs};
+use std::{env, fmt};
 
 use criterion::Criterion;
 use load::host::thread_cpu;

@@ -1,5 +1,7 @@
 //! Operation codes (ZooDefs.OpCode).
 
+#![expect(missing_docs, reason = "strum does not document the method that it derives")]
+
 use strum::{FromRepr, IntoStaticStr, VariantArray};
 
 /// The type of a request or transaction.

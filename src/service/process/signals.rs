@@ -17,7 +17,7 @@ use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use procfs::process::Process;
 use runtime::task_limit::explain_thread;

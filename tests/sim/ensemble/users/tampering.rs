@@ -121,6 +121,6 @@ fn watching_parent(request: &[u8]) -> Option<Vec<u8>> {
     OpCode::from_wire(op).filter(|op| matches!(op, OpCode::GetData | OpCode::Exists))?;
     // Both requests have the same fields.
     let read = GetDataRequest::decode(&mut Reader::new(body)).ok()?;
-    let altered = Writer::new().int(op).string(parent(&read.path)).boolean(read.watch);
-    read.watch.then(|| altered.finish())
+    let altered = Writer::new().int(op).string(parent(&read.path)).byte(read.watch.into());
+    read.watch.then(|| altered.done())
 }

@@ -1,7 +1,5 @@
 //! The reasons for which a control request is refused. The operator's command prints them.
 
-use std::fmt;
-
 /// Why a control request is not executed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
