@@ -17,5 +17,5 @@ pub mod record;
 pub const VERSION_TEXT: &str = concat!(
     "3.9.5-ringkeeper-",
     env!("CARGO_PKG_VERSION"),
-    ", built on 2027-01-08 00:00 UTC"
+    ", built on 2027-01-10 00:00 UTC"
 );
