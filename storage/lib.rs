@@ -34,6 +34,7 @@ mod lost_pages;
 pub mod mem;
 pub mod mirrored;
 mod os;
+pub mod pacer;
 mod prepare;
 pub mod record;
 mod recover;

@@ -14,6 +14,7 @@ use runtime::mutex::{Mutex, MutexGuard};
 use runtime::notify::Notify;
 use shared::LogRoom;
 use shared::disk_space::{PurgeRequest, RestOfLog, UrgentPurge};
+use storage::pacer::AppendTotals;
 use storage::record::SegmentId;
 use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait, Written};
 
@@ -77,15 +78,6 @@ pub struct BackupHolds {
     pub bytes_max: u64,
 }
 
-/// The number of entries and bytes appended to a log since it was opened.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct AppendTotals {
-    /// The number of entries.
-    pub entries: u64,
-    /// Their total length.
-    pub bytes: u64,
-}
-
 /// How much of the log is durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Synced {
@@ -97,17 +89,6 @@ pub struct Synced {
     pub taken: AppendTotals,
     /// What overlapping writes have cost since startup.
     pub overlap: OverlapTotals,
-}
-
-impl AppendTotals {
-    /// Returns what was appended after the `earlier` totals.
-    #[must_use]
-    pub fn since(self, earlier: AppendTotals) -> AppendTotals {
-        AppendTotals {
-            entries: self.entries - earlier.entries,
-            bytes: self.bytes - earlier.bytes,
-        }
-    }
 }
 
 impl<D: Disk> ServerLog<D> {

@@ -20,7 +20,6 @@ pub(crate) mod backup_start;
 mod commands;
 pub(crate) mod file_watch;
 mod overlap;
-pub(crate) mod pacer;
 pub(crate) mod scrub;
 mod space;
 pub(crate) mod wait;
@@ -38,11 +37,11 @@ use output::cause::with_cause;
 use process::signals::Stop;
 use runtime::notify::Notify;
 use shared::{LogRoom, Shared};
+use storage::pacer::{Pacer, StoredBatch};
 use storage::{AppendError, Disk, OsDisk, SyncError, Wait};
 
 use crate::mailbox::messages::{FromLog, ToLog};
 use crate::mailbox::{Inlet, Outlet};
-use pacer::{Pacer, StoredBatch};
 use wait::WaitRule;
 
 /// How long the log must be idle before `Log::mark` confirms its last batch by writing an empty one. Without the mark,

@@ -7,14 +7,14 @@
 
 use std::time::Instant;
 
-use data_dir::server_log::{AppendTotals, GapNeed};
+use data_dir::server_log::GapNeed;
 use futures_lite::future;
 use runtime::mutex::MutexGuard;
 use storage::disk::FreeSpace;
+use storage::pacer::{AppendTotals, Pacer, StoredBatch};
 use storage::{Disk, SyncError, Wait, Window, WindowEvent, WrittenBy};
 
 use super::LogTasks;
-use super::pacer::{Pacer, StoredBatch};
 
 /// Gaps can make the log twenty times as long. Writes therefore overlap only while the free space is this many times the
 /// ample amount, and at least the volume's size divided by the second number.

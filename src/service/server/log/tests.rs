@@ -8,6 +8,7 @@ use data_dir::snapshot;
 use ids::{Epoch, SessionId, Xid};
 use runtime::Executor;
 use storage::LogOptions;
+use storage::pacer::CommitPath;
 use tree::tree::{Tree, TreeOptions};
 use tree::txn::{Txn, TxnOp};
 use zab::message::LinkId;
@@ -65,7 +66,7 @@ impl Harness {
             requests: Rc::default(),
         };
 
-        tasks.spawn(Pacer::new(None, pacer::CommitPath::OwnDisk));
+        tasks.spawn(Pacer::new(None, CommitPath::OwnDisk));
         runtime::spawn(tasks.take_entries(entries, Rc::default())).detach();
         Harness {
             commands,

@@ -10,8 +10,8 @@
 
 use std::time::{Duration, Instant};
 
-use data_dir::server_log::AppendTotals;
 use storage::Wait;
+use storage::pacer::AppendTotals;
 
 /// The most transactions in a batch that is synced by blocking. For larger batches it pays to overlap their processing,
 /// and that of the next batch, with the sync.

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use storage::WrittenBy;
+use crate::WrittenBy;
 
 /// At most one copy is sent for this many writes.
 pub(super) const WRITES_PER_COPY: u32 = 32;

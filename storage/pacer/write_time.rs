@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use data_dir::server_log::AppendTotals;
+use super::AppendTotals;
 
 /// Writes overlap only if a lone one takes at least this long. On a faster disk, their spacing leaves nothing to gain.
 const SLOW_TIME: Duration = Duration::from_micros(600);

@@ -9,10 +9,9 @@ mod write_time;
 
 use std::time::{Duration, Instant};
 
-use data_dir::server_log::AppendTotals;
-use storage::WrittenBy;
+use crate::WrittenBy;
 
-pub(crate) use depth::CommitPath;
+pub use depth::CommitPath;
 use depth::{Depth, Progress};
 use resends::Resends;
 use write_time::WriteTime;
@@ -23,7 +22,7 @@ const SPACING_MIN: Duration = Duration::from_micros(350);
 
 /// The pace of the log's writes.
 #[derive(Debug)]
-pub(crate) struct Pacer {
+pub struct Pacer {
     /// If set, each write starts at once, up to this depth. The simulator uses it.
     fixed_depth: Option<usize>,
     time: WriteTime,
@@ -33,13 +32,36 @@ pub(crate) struct Pacer {
     last_end: Option<Instant>,
 }
 
+/// A number of entries that were appended to a log, and their length.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct AppendTotals {
+    /// The number of entries.
+    pub entries: u64,
+    /// Their total length.
+    pub bytes: u64,
+}
+
+impl AppendTotals {
+    /// Returns what was appended after the `earlier` totals.
+    #[must_use]
+    pub fn since(self, earlier: AppendTotals) -> AppendTotals {
+        AppendTotals {
+            entries: self.entries - earlier.entries,
+            bytes: self.bytes - earlier.bytes,
+        }
+    }
+}
+
 /// A batch that has reached the disk, whether or not the earlier ones have.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StoredBatch {
+pub struct StoredBatch {
+    /// Its size.
     pub size: AppendTotals,
+    /// When its first write has started.
     pub started: Instant,
     /// Whether the write of another batch was in flight when it started.
     pub overlaps: bool,
+    /// Which of its writes has ended first.
     pub by: WrittenBy,
     /// When the oldest batch that is not durable yet has started. That may be this batch.
     pub oldest_started: Instant,
@@ -47,7 +69,7 @@ pub(crate) struct StoredBatch {
 
 impl StoredBatch {
     /// Describes a batch that was written once, while nothing else was in flight.
-    pub(crate) fn lone(size: AppendTotals, started: Instant) -> StoredBatch {
+    pub fn lone(size: AppendTotals, started: Instant) -> StoredBatch {
         StoredBatch {
             size,
             started,
@@ -60,7 +82,7 @@ impl StoredBatch {
 
 impl Pacer {
     /// Creates a pacer with a fixed depth, or one that adapts.
-    pub(crate) fn new(fixed_depth: Option<usize>, path: CommitPath) -> Pacer {
+    pub fn new(fixed_depth: Option<usize>, path: CommitPath) -> Pacer {
         Pacer {
             fixed_depth,
             time: WriteTime::default(),
@@ -72,7 +94,7 @@ impl Pacer {
     }
 
     /// Returns whether more than one write may be in flight.
-    pub(crate) fn allows_overlap(&self) -> bool {
+    pub fn allows_overlap(&self) -> bool {
         match self.fixed_depth {
             Some(depth) => depth > 1,
             None => self.time.is_slow() && self.depth.limit() > 1,
@@ -80,7 +102,7 @@ impl Pacer {
     }
 
     /// Returns when a write may start while `in_flight` others are, or `None` if one of them must end first.
-    pub(crate) fn next_start(&self, in_flight: usize, now: Instant) -> Option<Instant> {
+    pub fn next_start(&self, in_flight: usize, now: Instant) -> Option<Instant> {
         let limit = self.fixed_depth.unwrap_or(self.depth.limit());
         if in_flight >= limit {
             return None;
@@ -93,24 +115,24 @@ impl Pacer {
     }
 
     /// Returns when a write that has `started` should be sent again, or `None` if no copy may be sent.
-    pub(crate) fn next_resend(&self, started: Instant) -> Option<Instant> {
+    pub fn next_resend(&self, started: Instant) -> Option<Instant> {
         self.resends.earliest(started + self.time.late()?)
     }
 
     /// Records the start of a write that others may overlap.
-    pub(crate) fn on_start(&mut self, now: Instant) {
+    pub fn on_start(&mut self, now: Instant) {
         self.last_start = Some(now);
     }
 
     /// Records the start of a copy. It takes the next write's turn, because it is an operation too.
-    pub(crate) fn on_resend(&mut self, now: Instant) {
+    pub fn on_resend(&mut self, now: Instant) {
         let turn = self.last_start.map_or(now, |last| now.max(last + SPACING_MIN));
         self.last_start = Some(turn);
         self.resends.on_sent(now);
     }
 
     /// Records the end of a batch's write.
-    pub(crate) fn on_stored(&mut self, batch: StoredBatch, now: Instant) {
+    pub fn on_stored(&mut self, batch: StoredBatch, now: Instant) {
         let took = now.saturating_duration_since(batch.started);
         let previous_end = self.last_end.replace(now).unwrap_or(now);
         let since_previous = now.saturating_duration_since(previous_end);

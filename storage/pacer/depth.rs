@@ -44,7 +44,7 @@ const STALLS_IN_ADVANCE: f64 = 5.0;
 
 /// Which disks a commit waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CommitPath {
+pub enum CommitPath {
     /// This server's disk.
     OwnDisk,
     /// The fastest disks of a quorum.
