@@ -28,6 +28,17 @@ fn recipes_keep_their_guarantees_under_faults() {
     }
 }
 
+/// A counter sets no watch, so this bug only changes its xids. That must not count as a detection below.
+#[test]
+fn tampering_alone_breaks_nothing() {
+    let trial = RecipeTrial {
+        recipe: Some(Recipe::Counter),
+        profile: Profile::Partitions,
+        bug: Some(ClientBug::Session(SessionBug::WatchesTheParent)),
+    };
+    assert_passes(&trial, 1..=SEEDS);
+}
+
 #[test]
 fn injected_bugs_are_detected() {
     let blind_retry = ClientBug::Session(SessionBug::RepeatsBlindly);

@@ -3,11 +3,9 @@
 use client::path::parent;
 use proto::jute::{Reader, Record as _};
 use proto::opcode::OpCode;
-use proto::record::GetDataRequest;
+use proto::record::{GetDataRequest, NO_WATCH, SET_WATCH};
 use support::wire::Writer;
 
-/// One in this many requests is repeated, if it is a write.
-const REPEAT_INTERVAL: i32 = 3;
 /// The length of a frame's prefix, and of the xid that follows it.
 const INT_LEN: usize = size_of::<i32>();
 
@@ -22,7 +20,7 @@ pub enum SessionBug {
 
 /// Alters the frames of one connection.
 ///
-/// The server sees each of the client's xids doubled. That leaves the odd ones for writes whose replies are dropped.
+/// The server sees each of the client's xids doubled. That leaves the odd ones for requests whose replies are dropped.
 pub struct Tamperer {
     bug: SessionBug,
     requests: Frames,
@@ -39,20 +37,15 @@ impl Tamperer {
         }
     }
 
-    /// Returns what to send instead of `bytes`.
-    pub fn on_send(&mut self, bytes: &[u8]) -> Vec<u8> {
+    /// Returns what to send instead of `bytes`. `loses_replies` is whether a blind client would repeat their writes.
+    pub fn on_send(&mut self, bytes: &[u8], loses_replies: bool) -> Vec<u8> {
         self.requests.rewrite(bytes, |xid, rest| {
-            let mut frames = Vec::new();
-            let mut rest = rest.to_vec();
-            match self.bug {
-                SessionBug::RepeatsBlindly if xid % REPEAT_INTERVAL == 0 && is_repeatable(&rest) => {
-                    frames.push((2 * xid - 1, rest.clone()));
-                }
-                SessionBug::RepeatsBlindly => {}
-                SessionBug::WatchesTheParent => rest = watching_parent(&rest).unwrap_or(rest),
-            }
-            frames.push((2 * xid, rest));
-            frames
+            let (unanswered, answered) = match self.bug {
+                SessionBug::RepeatsBlindly if loses_replies && is_repeatable(rest) => (rest.to_vec(), rest.to_vec()),
+                SessionBug::WatchesTheParent if let Some(reads) = misplace_watch(rest) => reads,
+                _ => return vec![(2 * xid, rest.to_vec())],
+            };
+            vec![(2 * xid - 1, unanswered), (2 * xid, answered)]
         })
     }
 
@@ -115,12 +108,14 @@ fn is_repeatable(request: &[u8]) -> bool {
     OpCode::from_wire(op).is_some_and(|op| op.is_write() && op != OpCode::CloseSession)
 }
 
-/// Returns `request`, which begins with its opcode, for the parent of its znode, if it sets a watch on that znode's data.
-fn watching_parent(request: &[u8]) -> Option<Vec<u8>> {
+/// If `request`, which begins with its opcode, watches a znode's data, returns a read that watches its parent, and the
+/// request without its watch.
+fn misplace_watch(request: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let (op, body) = split_int(request);
     OpCode::from_wire(op).filter(|op| matches!(op, OpCode::GetData | OpCode::Exists))?;
     // Both requests have the same fields.
     let read = GetDataRequest::decode(&mut Reader::new(body)).ok()?;
-    let altered = Writer::new().int(op).string(parent(&read.path)).byte(read.watch.into());
-    read.watch.then(|| altered.done())
+    let encode = |path: &str, watch: bool| Writer::new().int(op).string(path).byte(watch.into()).done();
+    read.watch
+        .then(|| (encode(parent(&read.path), SET_WATCH), encode(&read.path, NO_WATCH)))
 }

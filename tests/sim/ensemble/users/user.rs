@@ -24,6 +24,9 @@ const CONNECT_TIMEOUT: Micros = 5 * SECOND;
 /// The session timeout that a user requests.
 const SESSION_TIMEOUT_MS: RangeInclusive<usize> = 1000..=3999;
 
+/// The percentage of writes that a client with [`SessionBug::RepeatsBlindly`] repeats, until the faults have ended.
+const LOST_REPLY_PERCENT: usize = 10;
+
 /// A simulated process that uses a recipe.
 pub struct User {
     client: Client,
@@ -134,7 +137,8 @@ impl User {
             }
             Action::Send(mut bytes) => {
                 if let Some(tamperer) = &mut self.tamperer {
-                    bytes = tamperer.on_send(&bytes);
+                    let loses_replies = !context.is_quiet() && context.random().chance(LOST_REPLY_PERCENT);
+                    bytes = tamperer.on_send(&bytes, loses_replies);
                 }
                 if let Some(conn) = self.conn {
                     context.send(conn, bytes);
