@@ -3,6 +3,7 @@
 //! With `RINGKEEPER_GOLDEN=write`, the tests rewrite the pages first.
 
 mod commands;
+mod files;
 mod metrics;
 mod settings;
 

@@ -1,29 +1,7 @@
 //! The locations of a server's files, for each generation.
 //!
-//! ```text
-//! <base>/committed-members          the member list in effect; only with reconfigEnabled
-//! <base>/epochs                     register of epochs; exists once the server has been an ensemble member
-//! <base>/identity                   which member owns the data, and which log belongs to it
-//! <base>/member-list[.*]            the configured member lists, to detect edits; only with reconfigEnabled
-//! <base>/stamp                      detects whether the directory was copied since the last start
-//! <base>/within-data-limit          exists if the data has been under ringkeeper.dataMemoryMb=auto
-//! <base>/zookeeper-files            ZooKeeper's files as they were at an import or export in the same directories
-//! <base>/imported-from              the directories of an import, and ZooKeeper's files there at that time
-//! <base>/exported-to                the same for an export, until the next start
-//! <base>/exported                   exists from a migration in either direction until the server serves again
-//! <log base>/owner                  location of the data, if the two bases differ
-//! <base>/snapshots <log base>/log   generation 0
-//! <base>.importing                  an import that is in progress or was interrupted
-//! <base>.exporting                  an export to the same directories that is in progress or was interrupted
-//! <base>/history-<n>                generation n: snapshots, and the log if both bases are the same
-//! <log base>/history-<n>            generation n: the log, if the bases differ
-//! <both bases>/history-empty        the empty state of a member that waits to replace a damaged one
-//! <both bases>/damaged              the files of the last damaged state that was replaced
-//! <both bases>/standalone-<n>       the files of generation n, which has the writes of a standalone run
-//! <both bases>/lost-<n>             the files of generation n, which has committed writes that a leader lacked
-//! <both bases>/superseded-<n>       the last generation of which it is unknown whether a leader had all its writes
-//! <base>/truncated                  the transactions that the last truncations have removed
-//! ```
+//! `storage/DESIGN.md` lists the files. The *base* is `version-2/ringkeeper` in `dataDir`, and the *log base* is the same in
+//! `dataLogDir`.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
