@@ -67,7 +67,7 @@ fn a_repeated_write_is_found() {
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    let known_seed = 1189;
+    let known_seed = 588;
     let checks = ["session order", "exactly once", "going back"];
     assert_is_found(ProxyBug::SkipsSync, Profile::Disks, known_seed, &checks);
 }
@@ -107,7 +107,7 @@ fn a_move_that_loses_an_identity_is_found() {
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    let known_seed = 236;
+    let known_seed = 69;
     assert_is_found(
         ProxyBug::BackdatesAuth,
         Profile::Failovers,
@@ -125,6 +125,6 @@ fn taking_a_session_back_is_found() {
 
 #[test]
 fn a_replayed_create2_without_its_stat_is_found() {
-    let known_seed = 26;
+    let known_seed = 30;
     assert_is_found(ProxyBug::LosesStats, Profile::Rolling, known_seed, &["results"]);
 }
