@@ -97,7 +97,7 @@ impl DirectedRun {
             Profile::Elections => &[
                 (Self::InterruptedTruncations, 10),
                 (Self::InterruptedJoins, 8),
-                (Self::LonePromises, 15),
+                (Self::LonePromises, 30),
             ],
             Profile::Chaos => &[(Self::InterruptedTruncations, 10), (Self::InterruptedJoins, 8)],
             Profile::Failovers => &[(Self::DistantMember, 10)],
@@ -188,6 +188,7 @@ impl DirectedRun {
             DirectedRun::ListsWithoutMemory => {
                 // The memory for replies shrinks with the slices.
                 deployment.limits.slice_halvings = 9;
+                deployment.set("ringkeeper.connectionMemoryMb=4");
                 workload.read_large_replies();
             }
             DirectedRun::SameServer => return_to_same_server(setup),
