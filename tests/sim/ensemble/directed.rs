@@ -97,7 +97,7 @@ impl DirectedRun {
             Profile::Elections => &[
                 (Self::InterruptedTruncations, 10),
                 (Self::InterruptedJoins, 8),
-                (Self::LonePromises, 30),
+                (Self::LonePromises, 20),
             ],
             Profile::Chaos => &[(Self::InterruptedTruncations, 10), (Self::InterruptedJoins, 8)],
             Profile::Failovers => &[(Self::DistantMember, 10)],

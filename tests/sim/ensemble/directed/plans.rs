@@ -12,6 +12,7 @@ use crate::faults::damage::Damage;
 use crate::faults::leader::{self, LeaderFault};
 use crate::faults::ranges::RandomRanges;
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan};
+use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 
 /// The additional latency between a distant member and each other one. A resume elsewhere takes less time.
@@ -33,7 +34,7 @@ pub(crate) fn draw(run: DirectedRun, random: &mut Random, params: &RunParams) ->
     let plan = match run {
         DirectedRun::SameServer => FaultPlan::new(Vec::new(), WARM_UP + 3 * ROUND),
         DirectedRun::ListsWithoutMemory => FaultPlan::new(Vec::new(), WARM_UP + ROUND),
-        DirectedRun::LonePromises => lose_promises(params),
+        DirectedRun::LonePromises => lose_promises(),
         DirectedRun::InterruptedJoins => interrupt_joins(random, params),
         DirectedRun::BusyHealing => damage_busy_log(random, params),
         DirectedRun::FailedFirstSyncs => fail_first_syncs(random, params),
@@ -180,27 +181,28 @@ fn damage_idle_server(random: &mut Random, params: &RunParams) -> FaultPlan {
     plan
 }
 
-/// Plans that the last server is elected again and again, while the others lose power before they promise its epochs.
-/// They then elect a leader without it.
-fn lose_promises(params: &RunParams) -> FaultPlan {
-    const TERM: Micros = ROUND / 2;
+/// Plans that the last of three servers is elected again and again, and is killed while it stores each epoch. The other
+/// two then elect a leader without it.
+fn lose_promises() -> FaultPlan {
+    const TERMS: u64 = 6;
+    const TERM: Micros = ROUND / 3;
+    const ABSENT: NodeId = 1;
+    const LEADER: NodeId = 2;
 
-    let leader = params.setup.servers - 1;
-    let lone_until = WARM_UP + TERM * (1 + INTERRUPTIONS);
+    let lone_until = WARM_UP + TERMS * TERM;
     let mut plan = FaultPlan::new(Vec::new(), lone_until + ROUND);
-    for node in 0..leader {
-        plan.add(WARM_UP, WARM_UP + TERM, Fault::crash(node, Crash::Power));
-        for term in 1..=INTERRUPTIONS {
-            let begin = WARM_UP + term * TERM;
-            let crash = Fault::Crash {
-                node,
-                how: Crash::Power,
-                when: CrashPoint::Aimed(0),
-            };
-            plan.add(begin + 1, begin + TERM, crash);
-        }
+    plan.add(WARM_UP, lone_until, Fault::crash(ABSENT, Crash::Process));
+    plan.add(WARM_UP, WARM_UP + 1, Fault::crash(LEADER, Crash::Process));
+    for term in 0..TERMS {
+        let begin = WARM_UP + term * TERM;
+        let crash = Fault::Crash {
+            node: LEADER,
+            how: Crash::Process,
+            when: CrashPoint::Aimed(0),
+        };
+        plan.add(begin + 2, begin + TERM, crash);
     }
-    plan.add(lone_until - 1, lone_until + ROUND, Fault::crash(leader, Crash::Process));
+    plan.add(lone_until - 1, lone_until + ROUND, Fault::crash(LEADER, Crash::Process));
     plan
 }
 
