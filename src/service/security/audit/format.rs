@@ -148,8 +148,8 @@ fn push_json_string(value: &str, out: &mut String) {
         out.push_str(value);
         out.push('"');
     } else {
-        // Writing into a String cannot fail.
-        let _ = write!(out, "{}", serde_json::Value::from(value));
+        // JSON allows some control characters, which a terminal would obey.
+        push_escaped(&serde_json::Value::from(value).to_string(), out);
     }
 }
 
@@ -168,6 +168,16 @@ mod tests {
             acl: None,
             outcome: AuditOutcome::Failure,
         }
+    }
+
+    /// Regression: JSON allows DEL and the C1 controls, which then reached the terminal that shows the log.
+    #[test]
+    fn json_has_no_control_characters() {
+        let path = "/a\u{9b}31m\u{7f}\u{2028}\n\"é";
+        let mut text = String::new();
+        push_json_string(path, &mut text);
+        assert_eq!(text, r#""/a\u009b31m\u007f\u2028\n\"é""#);
+        assert_eq!(serde_json::from_str::<String>(&text).unwrap(), path);
     }
 
     #[test]
