@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use config::{Config, Membership};
-use procfs::LockType;
+use procfs::{FromRead as _, LockType, Locks};
 use storage::Disk;
 use storage::lock::LOCK_NAME;
 use tree::tree::{CONFIG, Tree};
@@ -62,10 +62,18 @@ pub(crate) fn is_in_use(data_dir: &Path) -> bool {
         return false;
     };
 
-    let holder = pid.trim().parse().ok();
-    let locks = procfs::locks().unwrap_or_default();
-    let mut on_file = locks.iter().filter(|lock| lock.inode == metadata.ino());
-    holder.is_some() && on_file.any(|lock| lock.lock_type == LockType::FLock && lock.pid == holder)
+    let table = fs::read_to_string("/proc/locks").unwrap_or_default();
+    pid.trim()
+        .parse()
+        .is_ok_and(|pid| has_flock(&table, pid, metadata.ino()))
+}
+
+/// Returns whether `table`, the kernel's list of locks, has a `flock` of the process `pid` on `inode`.
+fn has_flock(table: &str, pid: i32, inode: u64) -> bool {
+    // procfs refuses some lines, such as that of a process which waits for a lease.
+    let tables = table.lines().filter_map(|line| Locks::from_read(line.as_bytes()).ok());
+    let mut locks = tables.flat_map(|Locks(locks)| locks);
+    locks.any(|lock| lock.lock_type == LockType::FLock && lock.pid == Some(pid) && lock.inode == inode)
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.
@@ -172,4 +180,19 @@ fn version_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Op
     let is_listed = stored.member(membership.my_id).is_some();
     let is_disjoint = text_if_disjoint(membership, &stored).is_some();
     (is_adopted && !is_replaced && is_listed && is_disjoint).then_some(stored.version())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: the line of a process that waits for a lease hid all locks.
+    #[test]
+    fn a_lock_is_found_beside_one_without_a_file() {
+        let table =
+            "1: -> LEASE  BREAKER   WRITE 28610 <none>:0 0 EOF\n2: FLOCK  ADVISORY  WRITE 77 fe:00:1234 0 EOF\n";
+        assert!(has_flock(table, 77, 1234));
+        assert!(!has_flock(table, 78, 1234));
+        assert!(!has_flock(table, 77, 123));
+    }
 }
