@@ -207,3 +207,23 @@ fn a_stranger_with_an_observers_id_leaves_when_that_id_gets_a_vote() {
         assert!(!ensemble.status()[STRANGER].is_serving);
     });
 }
+
+/// Regression: it closed their connections, and repeated its query only after a pause of up to a second.
+#[test]
+fn an_empty_member_repeats_its_check_as_soon_as_a_voter_returns() {
+    for_seeds(SEEDS, |seed| {
+        for wait_ms in [5000, 5500] {
+            let mut ensemble = SimEnsemble::start(seed, MEMBERS.len(), Settings::default());
+            ensemble.create(0, "/a", b"");
+            ensemble.wait_for_agreement();
+            ensemble.kill(&[1, 2]);
+            ensemble.wipe(&[0]);
+            ensemble.spawn(&[0]);
+            ensemble.run_for(wait_ms * MILLI);
+
+            ensemble.restart(&[1, 2]);
+            let took = ensemble.wait_until_serving(&[0]);
+            assert!(took < 300 * MILLI, "{took} us");
+        }
+    });
+}

@@ -419,3 +419,9 @@ fn a_copy_of_a_member_that_crashed_while_it_started_is_recognised() {
 fn a_copy_with_a_short_log_heals() {
     assert_passes(&ensemble(Profile::Operators), [1_226_964]);
 }
+
+/// An empty member learned only after a second that a member with data had returned.
+#[test]
+fn an_empty_member_soon_hears_a_survivor() {
+    assert_passes(&ensemble(Profile::Wipes), [23_911]);
+}

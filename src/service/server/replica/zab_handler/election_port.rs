@@ -485,12 +485,15 @@ impl ElectionPort {
 
     /// Passes an incoming connection to the manager. While this member is held back, only queries get that far.
     fn on_introduced(&mut self, member: &mut Member, socket: SocketId, sid: Sid, advertised: Vec<DialAddress>) {
-        match &self.check {
+        match &mut self.check {
             Some(check) if sid == check.token() => {
                 self.close(member, socket);
                 self.pass_check(member);
             }
-            Some(check) if !is_token(sid) && check.holds_back(member) => self.close(member, socket),
+            Some(check) if !is_token(sid) && check.holds_back(member) => {
+                check.on_running(member, sid);
+                self.close(member, socket);
+            }
             Some(_) | None => self.drive(member, |manager, clock, out| {
                 manager.on_accepted(conn_of(socket), sid, advertised, clock, out);
             }),
