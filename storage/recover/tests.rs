@@ -471,9 +471,11 @@ fn storage_reads_no_clock() {
             files.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         } else if path.extension().is_some_and(|ext| ext == "rs") {
             let text = std::fs::read_to_string(&path).unwrap();
-            // `os/file.rs` may use the monotonic clock, which does not jump, to time its syncs.
+            // `os/file.rs` may use the monotonic clock, which does not jump, to time its syncs. The pacer's tests take
+            // the origin of their simulated time from it.
+            let monotonic_users = ["os/file.rs", "pacer/tests.rs", "pacer/tests/model.rs"];
             let [_monotonic, wall_clocks @ ..] = &clocks;
-            let clocks = if path.ends_with("os/file.rs") {
+            let clocks = if monotonic_users.iter().any(|file| path.ends_with(file)) {
                 &wall_clocks[..]
             } else {
                 &clocks[..]
